@@ -5,10 +5,11 @@ from __future__ import annotations
 import base64
 import io
 import json
+import os
 import pickle
 from typing import Any, Dict, Optional, Sequence
 
-from . import _program, _worker
+from . import _program, _warm, _worker
 from ._encoding import dumps
 from ._function import Files, Item, TravelFunction
 from ._values import Error
@@ -46,9 +47,12 @@ class ChunkWriter:
     def __init__(self) -> None:
         #: Names of contents that mesh has stored.
         self.stored: set[str] = set()
+        #: Keeps other programs from the interpreters of this one, whose modules may have computed values of their own.
+        self.session = os.urandom(16).hex()
 
-    def line(self, function: TravelFunction, items: Sequence[Item], unique: str = "") -> str:
-        """Returns the thunk of some calls as a line of JSON. No other thunk may have the text `unique`."""
+    def line(self, function: TravelFunction, items: Sequence[Item], unique: str = "", may_stay: bool = False) -> str:
+        """Returns the thunk of some calls as a line of JSON. No other thunk may have the text `unique`. With that,
+        `may_stay` lets later chunks use the same interpreter."""
         files = dict(function.files)
         for item in items:
             files.update(item.files)
@@ -73,7 +77,12 @@ class ChunkWriter:
             inputs[_worker.ASIDE] = {"source": self._source(function.aside)}
         for name, file_name in files:
             inputs[f"{_worker.FILES}/{name}/{file_name}"] = {"source": {"value": name}}
-        return json.dumps({**function.thunk, "inputs": inputs})
+        thunk: Dict[str, Any] = {**function.thunk, "inputs": inputs}
+        if unique and may_stay:
+            # An interpreter imports the modules of its first items.
+            offer = {_warm.OFFER: _program.name_of(dumps((self.session, modules)))}
+            thunk["function"] = {**thunk["function"], "environment": {**thunk["function"]["environment"], **offer}}
+        return json.dumps(thunk)
 
     def _store_files(self, files: Files) -> None:
         fresh = list(dict.fromkeys(name for name, _ in files if name not in self.stored))

@@ -381,7 +381,8 @@ class Engine:
 
     def _send_chunk(self, group: Group, calls: List[Call]) -> None:
         is_unique = group.draws or any(call.is_unique for call in calls)
-        line = self.writer.line(group.function, [call.item for call in calls], os.urandom(16).hex() if is_unique else "")
+        unique = os.urandom(16).hex() if is_unique else ""
+        line = self.writer.line(group.function, [call.item for call in calls], unique, may_stay=True)
         self._write_line(line)
         self.chunks[self.lines] = (group, calls, self.repairs)
         group.running += 1

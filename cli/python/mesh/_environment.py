@@ -28,7 +28,7 @@ SELDOM = frozenset({"test", "idlelib", "turtledemo", "lib2to3", "ensurepip", "tk
 LOADER_DIRECTORIES = re.compile(r"(/usr)?/lib(64)?(/[^/]+-linux-[^/]+)?")
 
 #: Modules of this package that the worker imports.
-RUNTIME = ("__init__.py", "_chance.py", "_effects.py", "_encoding.py", "_recognition.py", "_stand_in.py", "_thunk.py", "_values.py", "_variables.py", "_worker.py")
+RUNTIME = ("__init__.py", "_chance.py", "_effects.py", "_encoding.py", "_recognition.py", "_stand_in.py", "_thunk.py", "_values.py", "_variables.py", "_warm.py", "_worker.py")
 
 
 class Environment(NamedTuple):

@@ -4,7 +4,7 @@ The function and its modules are loaded once. Each call then has a process of it
 the same files. No call can therefore see what another one changed.
 
 Unless the run is unique, the results must depend on the function and the items alone, so that members can verify and
-reuse them. They contain no times and no paths of the machine.
+reuse them. They contain no times and no paths of the machine. After a unique run, the process may stay for the next chunk.
 
 The outcome of a call consists of its result, what it printed, its effects on files, and how it depends on chance.
 """
@@ -22,11 +22,12 @@ if "functools" not in sys.modules:
 import _pickle as pickle
 import gc
 import importlib
+import io
 import os
 import types
 from _signal import SIGKILL  # `signal` would import `enum` for each chunk.
 
-from mesh import _effects, _stand_in, _variables
+from mesh import _effects, _stand_in, _variables, _warm
 from mesh._chance import Chance, has_unwatched_code
 
 TYPE_CHECKING = False
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
 
 #: Directory of everything that a call needs.
 ROOT = "/mesh"
-FUNCTION, ITEMS, RESULT = f"{ROOT}/function", f"{ROOT}/items", f"{ROOT}/out/result"
+FUNCTION, ITEMS, RESULT = f"{ROOT}/function", f"{_warm.RUN}/items", f"{ROOT}/out/result"
 MODULES, SITE, FILES = f"{ROOT}/modules", f"{ROOT}/site", f"{ROOT}/files"
 
 #: Exit status of a run in which a call did not return a value. The results are on standard output, because mesh keeps
@@ -45,14 +46,14 @@ RAISED = 3
 NOT_LOADED = 4
 #: File with a random number, which makes a run unlike all others. Only such a run returns results that depend on chance.
 #: It succeeds whatever its calls do, so that a job keeps their results.
-UNIQUE = f"{ROOT}/unique"
+UNIQUE = f"{_warm.RUN}/unique"
 #: File with the values of modules that do not travel. It exists only in runs on the machine of the caller.
 ASIDE = f"{ROOT}/aside"
 
 #: File that says that the caller needs no evidence for the reuse of results.
 DECLARED = f"{ROOT}/declared"
 #: Directory of large parts of items, which several calls may share.
-PARTS = f"{ROOT}/parts"
+PARTS = f"{_warm.RUN}/parts"
 #: Beginning of the name of a missing variable among those of missing modules.
 VARIABLE = "$"
 
@@ -113,15 +114,12 @@ class Streams:
 class Items(pickle.Unpickler):
     """Reads the items of a chunk, whose large parts are files of their own."""
 
-    def __init__(self, source: Any) -> None:
-        super().__init__(source)
-        self.parts: Dict[str, bytes] = {}
+    def __init__(self, engine: _warm.Engine) -> None:
+        super().__init__(io.BytesIO(engine.read(ITEMS)))
+        self.engine = engine
 
     def persistent_load(self, name: str) -> bytes:
-        if name not in self.parts:
-            with open(f"{PARTS}/{name}", "rb") as file:
-                self.parts[name] = file.read()
-        return self.parts[name]
+        return self.engine.read(f"{PARTS}/{name}")
 
 
 def end_others() -> None:
@@ -205,7 +203,7 @@ def preload(modules: List[Tuple[str, Tuple[str, ...]]]) -> None:
 
 def main() -> None:
     """Runs the items, and ends the process."""
-    streams = Streams()
+    streams, engine = Streams(), _warm.Engine()
     missing = MissingModules()
     chance, is_unique = Chance(), os.path.exists(UNIQUE)
     is_declared = os.path.exists(DECLARED)
@@ -239,8 +237,7 @@ def main() -> None:
         # Threads and handlers of modules have no part in the result.
         os._exit(status)
 
-    with open(ITEMS, "rb") as source:
-        modules, items, _occurrences = Items(source).load()
+    modules, items, _occurrences = Items(engine).load()
     stand_ins: List[int] = []
 
     def aside(number: int) -> Any:
@@ -333,6 +330,7 @@ def main() -> None:
         child = os.fork()
         if child == 0:
             try:
+                engine.close()
                 call_and_report(item, seeds_shared)
             except BaseException as error:
                 sys.excepthook(type(error), error, error.__traceback__)
@@ -369,18 +367,27 @@ def main() -> None:
     streams.take()
     # The collector would write to memory that the processes share.
     gc.freeze()
-    results: List[Any] = []
-    seeds_shared = False
-    for item in items:
-        outcome = run(item, seeds_shared)
-        if outcome[3] and not is_unique and not (is_declared and outcome[3] == "unknown"):
-            results += [AGAIN] * (len(items) - len(results))
-            break
-        if outcome[3] == "shared" and not seeds_shared:
-            # Only now, because a call may also copy a generator, and rely on its seed.
-            seeds_shared = True
+
+    def run_all(items: List[Any]) -> List[Any]:
+        """Returns the outcomes of a chunk."""
+        results: List[Any] = []
+        seeds_shared = False
+        for item in items:
             outcome = run(item, seeds_shared)
-        results.append(outcome)
+            if outcome[3] and not is_unique and not (is_declared and outcome[3] == "unknown"):
+                return results + [AGAIN] * (len(items) - len(results))
+            if outcome[3] == "shared" and not seeds_shared:
+                # Only now, because a call may also copy a generator, and rely on its seed.
+                seeds_shared = True
+                outcome = run(item, seeds_shared)
+            results.append(outcome)
+        return results
+
+    missed_by_loading = dict(missing.names)
+    results = run_all(items)
+    while engine.pipes and engine.exchange(dumps((sorted(missing.names), results))):
+        missing.names = dict(missed_by_loading)
+        results = run_all(Items(engine).load()[1])
     has_raised = any(outcome[0][0] in ("error", "end") for outcome in results)
     end(RAISED if has_raised and not is_unique else 0, results)
 

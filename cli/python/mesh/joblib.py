@@ -26,8 +26,8 @@ class MeshBackend(_joblib.AutoBatchingMixin, _joblib.ParallelBackendBase):  # ty
     default_n_jobs = -1
     supports_retrieve_callback = True
 
-    #: Each batch starts Python, so that batches have to be much longer than in a pool of processes. In seconds.
-    MIN_IDEAL_BATCH_DURATION, MAX_IDEAL_BATCH_DURATION = 5, 30
+    #: Each batch has a process of its own, so that batches have to be longer than in a pool of processes. In seconds.
+    MIN_IDEAL_BATCH_DURATION, MAX_IDEAL_BATCH_DURATION = 1, 10
 
     def __init__(self, nesting_level: int | None = None, inner_max_num_threads: int | None = None, **options: Any):
         super().__init__(nesting_level=nesting_level, inner_max_num_threads=inner_max_num_threads)

@@ -14,6 +14,7 @@ mod isolation;
 mod mesh;
 mod outputs;
 mod termination;
+mod warm;
 mod world;
 
 use std::os::unix::process::CommandExt;
@@ -40,6 +41,7 @@ fn main() {
         mesh::CASES,
         hostile::CASES,
         huge_pages::CASES,
+        warm::CASES,
     ]
     .concat();
     let arguments: Vec<String> = std::env::args().skip(1).collect();

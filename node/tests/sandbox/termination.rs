@@ -84,7 +84,7 @@ fn inits() -> Vec<Pid> {
         .collect()
 }
 
-fn children_of(pid: u32) -> Vec<Pid> {
+pub(crate) fn children_of(pid: u32) -> Vec<Pid> {
     let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let text =
         tasks.map(|task| std::fs::read_to_string(task.path().join("children")).unwrap_or_default());

@@ -100,6 +100,8 @@ pub(super) enum Order {
     Freeze,
     /// Let them continue.
     Thaw,
+    /// Stop them, and report their usage: the program has [replied](super::warm), and waits for more.
+    Rest,
 }
 
 /// Event of one job, sent to the engine.
@@ -113,6 +115,8 @@ pub(super) enum SandboxEvent {
     Declined(String),
     /// The program has ended, and so have all other processes of the job.
     Ended(ProgramExit),
+    /// The answer to [`Order::Rest`], with the usage since the start of the program.
+    Resting(ProgramExit),
     /// The init process itself was killed for lack of memory.
     Overwhelmed(OomCause),
     /// The outputs are too large, and none will be sent.

@@ -1,6 +1,6 @@
 //! The default engine: namespaces, read-only inputs at their own paths, no network, resource limits.
 //!
-//! Goals: a job sees only what its thunk names; no process or file of a job outlives it; root and ordinary
+//! Goals: a job sees only what its thunk names; no process or file of a job outlives it, unless it offers to stay [`warm`]; root and ordinary
 //! users get the same sandbox; a job costs a few milliseconds.
 //! Non-goals: hiding the processor model and the kernel version, and protection against kernel bugs.
 //! `docs/internals/sandbox.md` describes what a job can see of its host, and how the processes work together.
@@ -20,6 +20,7 @@ pub(crate) mod ipc;
 mod launcher;
 pub(crate) mod process;
 mod supervise;
+mod warm;
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
@@ -43,6 +44,7 @@ use self::guests::Guests;
 use self::ipc::{LauncherConfig, LauncherReply};
 use self::supervise::cache::CachedStore;
 use self::supervise::{Running, spec};
+use self::warm::{Resting, WarmJob};
 use crate::devices::{self, DeviceEdits, DevicePool};
 use crate::{BoxError, Engine, EngineError, RunFuture, SandboxJob, StartGate};
 
@@ -110,6 +112,7 @@ struct EngineState {
     /// Launcher of guests, if they have idle priority.
     idle_launcher: Option<LauncherHandle>,
     guests: Arc<Guests>,
+    resting: Resting,
     isolation: Isolation,
     devices: DevicePool,
     /// Reason why sandboxes were tried first and not chosen.
@@ -118,6 +121,7 @@ struct EngineState {
 
 impl Drop for EngineState {
     fn drop(&mut self) {
+        self.resting.clear();
         self.guests.close();
     }
 }
@@ -207,6 +211,7 @@ impl SandboxEngine {
             launcher,
             idle_launcher,
             guests,
+            resting: Resting::default(),
             isolation,
             devices,
             sandbox_failure,
@@ -226,6 +231,7 @@ impl SandboxEngine {
     /// Ends the launcher with all jobs, whatever clones remain, and waits for it. Only then does the CPU time of
     /// the jobs count as that of this process's children, for time(1).
     pub fn stop(&self) {
+        self.0.resting.clear();
         self.0.launcher.stop();
         self.0.idle_launcher.iter().for_each(LauncherHandle::stop);
     }
@@ -241,6 +247,9 @@ impl Engine for SandboxEngine {
         let state = Arc::clone(&self.0);
         Box::pin(async move {
             let (cancelled, _guard) = cancellation()?;
+            if let Some(warm) = WarmJob::of(&job) {
+                return blocking(move || warm.run(&state, job, &cancelled)).await;
+            }
             let wanted = &job.thunk.spec().limits.devices;
             if !wanted.is_empty() && state.isolation < Isolation::Sandbox {
                 return Err(EngineError::NeedsSandbox("uses a device".to_owned()));
@@ -263,8 +272,8 @@ impl Engine for SandboxEngine {
     fn run_gated(&self, job: SandboxJob, gate: StartGate) -> RunFuture<'_> {
         let state = Arc::clone(&self.0);
         Box::pin(async move {
-            // A job that waits must not keep devices from one that may run.
-            if !job.thunk.spec().limits.devices.is_empty() {
+            // A job that waits must not keep devices or a resting program from one that may run.
+            if !job.thunk.spec().limits.devices.is_empty() || WarmJob::of(&job).is_some() {
                 gate.wait().await;
                 return self.run(job).await;
             }
@@ -299,6 +308,10 @@ fn start_for_guests(
 /// Returns the two ends of a pipe. The future of a run owns the second one; when the future is dropped, the
 /// job's thread sees the end of the pipe at the first one.
 fn cancellation() -> Result<(OwnedFd, OwnedFd), EngineError> {
+    pipe()
+}
+
+fn pipe() -> Result<(OwnedFd, OwnedFd), EngineError> {
     rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).map_err(system)
 }
 

@@ -226,6 +226,8 @@ impl<'a> Init<'a> {
         let Ok(Some(exit)) = waited else {
             // Before the broker is dropped: its waiting calls would return, and the job would continue.
             process::kill_all_others();
+            // Otherwise, time(1) would not count their processor time.
+            while let Ok(Some(_)) = process::reap(true) {}
             return waited.map(drop);
         };
         if let Some(Err(what)) = self.broker.as_ref().map(Broker::on_end) {
@@ -278,11 +280,12 @@ impl<'a> Init<'a> {
             if engine {
                 // The end of the socket means that the job is cancelled.
                 let Some((order, _)) = ipc::receive(socket)? else { return Ok(None) };
-                is_frozen = order == Order::Freeze;
+                is_frozen = matches!(order, Order::Freeze | Order::Rest);
                 match order {
                     Order::Proceed => process::kill_all_others(),
                     Order::Thaw => process::signal_all_others(Signal::CONT),
                     Order::Freeze => {}
+                    Order::Rest => ipc::send(socket, &self.rest(spec), &[])?,
                 }
             }
             if child && let Some(status) = self.reap_children()? {
@@ -311,6 +314,21 @@ impl<'a> Init<'a> {
             cpu_time: self.cpu_time,
             memory_peak_bytes: peak,
         }))
+    }
+
+    /// Stops all processes, and returns the report of a program that has replied.
+    fn rest(&mut self, spec: &SandboxSpec) -> SandboxEvent {
+        process::signal_all_others(Signal::STOP);
+        if let Some(Err(what)) = self.broker.as_ref().map(Broker::on_end) {
+            return SandboxEvent::Declined(what);
+        }
+        self.memory_now();
+        SandboxEvent::Resting(ProgramExit {
+            status: 0,
+            out_of_memory: self.out_of_memory(spec),
+            cpu_time: self.cpu_time + self.processes.cpu_time(),
+            memory_peak_bytes: self.group.memory_peak_bytes().unwrap_or(self.memory_peak_bytes),
+        })
     }
 
     fn out_of_memory(&self, spec: &SandboxSpec) -> OomCause {

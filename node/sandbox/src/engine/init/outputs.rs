@@ -129,7 +129,7 @@ pub(super) fn send_outputs(socket: &OwnedFd, spec: &SandboxSpec) -> Result<(), E
                 None => return Ok(()),
                 Some((ipc::Order::Proceed, _)) => break,
                 // The engine sent it before it knew of the program's end.
-                Some((ipc::Order::Freeze | ipc::Order::Thaw, _)) => {}
+                Some((ipc::Order::Freeze | ipc::Order::Thaw | ipc::Order::Rest, _)) => {}
             }
         }
     }

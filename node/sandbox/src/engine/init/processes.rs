@@ -4,10 +4,11 @@ use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::rc::Rc;
 
+use mesh_protocol::time::Span;
 use rustix::fs::{AtFlags, Dir};
 
 use crate::engine::ipc::{Step, StepError};
-use crate::proc::Status;
+use crate::proc::{self, Stat, Status};
 
 /// `/proc`, which stays open when the root changes.
 #[derive(Clone)]
@@ -46,6 +47,12 @@ impl JobProcesses {
 
     pub(crate) fn process_of(&self, thread: u32) -> Option<u64> {
         Status::below(self, thread)?.process().map(u64::from)
+    }
+
+    /// Returns the processor time of these processes, and of the children that they have reaped.
+    pub(super) fn cpu_time(&self) -> Span {
+        let stats = self.list().into_iter().filter_map(|pid| Stat::below(self, pid));
+        proc::duration_of(stats.map(|stat| stat.cpu_ticks).sum()).into()
     }
 
     /// Returns the bytes that only these processes use: pages without a file behind them, and page tables, which also

@@ -1,32 +1,28 @@
 //! Supervises a job from the engine: its output streams, its time limit, its end and its outputs.
 //!
 //! Each job has one thread with one `poll`. States: launched → running → (time up: asked to end) → ended →
-//! outputs stored → done.
+//! outputs stored → done. A [warm](super::warm) job can also go: running → replied → resting → running.
 
 pub(super) mod cache;
 pub(super) mod spec;
+pub(super) mod stream;
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mesh_protocol::limits;
 use mesh_protocol::name::{Tag, ValueName};
-use mesh_protocol::thunk::{KeptStream, Output, OutputObject, Thunk, Usage};
+use mesh_protocol::thunk::{Output, OutputObject, Thunk, Usage};
 use mesh_protocol::time::Span;
 use mesh_store::{Store, StoreError};
 use rustix::event::{PollFd, PollFlags, Timespec};
-use rustix::fs::{Gid, Uid};
 use rustix::io::Errno;
-use rustix::pipe::PipeFlags;
 use rustix::process::Signal;
 
+use self::stream::Stream;
 use super::guests::GuestJob;
 use super::ipc::{self, OomCause, Order, ProgramExit, SandboxEvent, StepError};
-use super::launcher::namespaces::NOBODY;
 use crate::plan::PlanError;
 use crate::{EngineError, Excess, Exit, Outcome, collect};
 
@@ -35,59 +31,6 @@ const GRACE: Duration = Duration::from_secs(5);
 
 /// Time for which a job must have been frozen so that its failure does not count: it may have time limits of its own.
 const DISTURBING: Duration = Duration::from_secs(1);
-
-/// One of the job's output streams.
-struct Stream {
-    pipe: Option<File>,
-    kept: Vec<u8>,
-    cut: u64,
-}
-
-impl Stream {
-    fn open() -> Result<(Self, OwnedFd), Errno> {
-        let (read, write) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC)?;
-        rustix::io::ioctl_fionbio(&read, true)?;
-        if rustix::process::geteuid().is_root() {
-            // A job may open its standard output again, as /dev/stdout, and has to own it for that.
-            let (user, group) = (Uid::from_raw(NOBODY), Gid::from_raw(NOBODY));
-            rustix::fs::fchown(&write, Some(user), Some(group))?;
-        }
-        Ok((Self { pipe: Some(File::from(read)), kept: Vec::new(), cut: 0 }, write))
-    }
-
-    /// Reads at most one buffer, so that a job that writes without end cannot delay the check of its time
-    /// limit.
-    fn take(&mut self, buffer: &mut [u8]) -> Result<(), std::io::Error> {
-        let Some(pipe) = &mut self.pipe else { return Ok(()) };
-        match pipe.read(buffer) {
-            Ok(0) => self.pipe = None,
-            Ok(length) => self.keep(&buffer[..length]),
-            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => {}
-            Err(error) => return Err(error),
-        }
-        Ok(())
-    }
-
-    fn keep(&mut self, bytes: &[u8]) {
-        let room = limits::STREAM_BYTES as usize - self.kept.len();
-        let (kept, cut) = bytes.split_at(room.min(bytes.len()));
-        self.kept.extend_from_slice(kept);
-        self.cut += cut.len() as u64;
-    }
-
-    /// Adds a line of mesh itself.
-    fn add_notice(&mut self, text: &str) {
-        let is_at_start = self.kept.last().is_none_or(|last| *last == b'\n');
-        let break_before = if is_at_start { "" } else { "\n" };
-        self.keep(format!("{break_before}mesh: {text}\n").as_bytes());
-    }
-
-    fn store(self, store: &Store) -> Result<ValueName, EngineError> {
-        let object = KeptStream { bytes: self.kept, cut_bytes: self.cut }.into_object();
-        let put = store.put_bytes(&object).map_err(|error| EngineError::Store(error.into()))?;
-        Ok(ValueName(put))
-    }
-}
 
 /// A job that was sent to the launcher. Dropping it kills the job.
 pub(super) struct Running {
@@ -102,6 +45,13 @@ pub(super) struct Running {
     frozen: Duration,
     stdout: Stream,
     stderr: Stream,
+    /// Pipe for the replies of a warm job.
+    replies: Stream,
+    /// Its last reply, until that is an output.
+    reply: Option<Vec<u8>>,
+    is_resting: bool,
+    /// Processor time of its earlier runs.
+    earlier_cpu_time: Span,
     started: Instant,
     deadline: Option<Instant>,
     timed_out: bool,
@@ -120,6 +70,7 @@ struct PollResult {
     guest: bool,
     stdout: bool,
     stderr: bool,
+    replies: bool,
 }
 
 impl Running {
@@ -155,6 +106,10 @@ impl Running {
             frozen: Duration::ZERO,
             stdout,
             stderr,
+            replies: Stream::default(),
+            reply: None,
+            is_resting: false,
+            earlier_cpu_time: Span::ZERO,
             started: Instant::now(),
             deadline: None,
             timed_out: false,
@@ -166,17 +121,44 @@ impl Running {
         })
     }
 
-    /// Starts the program and waits for the end of the job. If `cancelled` closes or a step fails, the job is
-    /// killed. The time limit applies from `start` until the outputs are in the store.
+    /// Lets the program reply through a pipe instead of ending.
+    pub(super) fn with_replies(mut self, replies: Stream) -> Self {
+        self.replies = replies;
+        self
+    }
+
+    /// Returns true if the program has replied, and is stopped until the next [`Running::finish`].
+    pub(super) fn is_resting(&self) -> bool {
+        self.is_resting
+    }
+
+    /// Makes a resting job a guest again.
+    pub(super) fn set_guest(&mut self, guest: Option<GuestJob>) {
+        guest.iter().for_each(|guest| guest.set_init(self.pidfd.clone()));
+        self.guest = guest;
+    }
+
+    /// Ends a resting job, and waits until its init process has counted its processor time.
+    pub(super) fn dismiss(self) {
+        let _ = rustix::net::shutdown(&self.socket, rustix::net::Shutdown::Both);
+        let mut polled = Vec::from_iter(self.pidfd.iter().map(|it| PollFd::new(it, PollFlags::IN)));
+        let _ = rustix::event::poll(&mut polled, Timespec::try_from(GRACE).ok().as_ref());
+    }
+
+    /// Starts or continues the program, and waits for its end or its reply. If `cancelled` closes or a step fails, the job
+    /// has to be dropped. The time limit applies from `start` until the outputs are in the store.
     pub(super) fn finish(
-        mut self,
+        &mut self,
         store: &Store,
         cancelled: &OwnedFd,
         start: Instant,
     ) -> Result<Outcome, EngineError> {
         // A send fails only if init has ended. Its earlier messages then give the reason.
-        let _ = ipc::send(&self.socket, &(), &[]);
-        self.started = Instant::now();
+        let _ = match std::mem::take(&mut self.is_resting) {
+            true => ipc::send(&self.socket, &Order::Thaw, &[]),
+            false => ipc::send(&self.socket, &(), &[]),
+        };
+        (self.started, self.frozen) = (Instant::now(), Duration::ZERO);
         let thunk = Arc::clone(&self.thunk);
         let time = Duration::from_millis(thunk.spec().limits.timeout_ms);
         self.deadline = start.checked_add(time);
@@ -193,6 +175,9 @@ impl Running {
             if found.stderr {
                 self.stderr.take(&mut buffer)?;
             }
+            if found.replies {
+                self.take_reply(&mut buffer)?;
+            }
             if found.event {
                 self.apply(&outputs, store, cancelled)?;
             }
@@ -201,13 +186,30 @@ impl Running {
             }
             self.enforce_deadline();
         }
+        if self.is_resting {
+            self.guest = None;
+            self.stdout.drain(&mut buffer)?;
+            self.stderr.drain(&mut buffer)?;
+        }
         self.outcome(&outputs, store)
+    }
+
+    fn take_reply(&mut self, buffer: &mut [u8]) -> Result<(), EngineError> {
+        self.replies.take(buffer)?;
+        if self.reply.is_none()
+            && let Some(reply) = self.replies.take_frame()
+        {
+            self.reply = Some(reply);
+            // A send fails only if init has ended.
+            let _ = ipc::send(&self.socket, &Order::Rest, &[]);
+        }
+        Ok(())
     }
 
     /// Freezes or thaws a guest whose program runs.
     fn follow_owner(&mut self) {
         let must_stop = self.guest.as_ref().is_some_and(GuestJob::must_stop);
-        let runs = self.program_exit.is_none() && !self.timed_out;
+        let runs = self.program_exit.is_none() && self.reply.is_none() && !self.timed_out;
         if runs && must_stop != self.frozen_since.is_some() {
             let order = if must_stop { Order::Freeze } else { Order::Thaw };
             // A send fails only if init has ended.
@@ -235,7 +237,7 @@ impl Running {
     }
 
     fn is_done(&self) -> bool {
-        self.complete && self.stdout.pipe.is_none() && self.stderr.pipe.is_none()
+        self.is_resting || self.complete && self.stdout.pipe.is_none() && self.stderr.pipe.is_none()
     }
 
     fn wait(&self, cancelled: &OwnedFd) -> Result<PollResult, EngineError> {
@@ -249,7 +251,7 @@ impl Running {
                 if self.complete { PollFlags::empty() } else { PollFlags::IN },
             ),
         ];
-        for stream in [&self.stdout, &self.stderr] {
+        for stream in [&self.stdout, &self.stderr, &self.replies] {
             polled.extend(stream.pipe.as_ref().map(|pipe| PollFd::new(pipe, PollFlags::IN)));
         }
         polled.extend(self.guest.as_ref().map(|guest| PollFd::new(guest, PollFlags::IN)));
@@ -258,9 +260,16 @@ impl Running {
         let mut ready = polled.iter().map(|fd| !fd.revents().is_empty());
         let mut next = || ready.next().unwrap_or_default();
         let (cancelled, event) = (next(), next());
-        let stdout = self.stdout.pipe.is_some() && next();
-        let stderr = self.stderr.pipe.is_some() && next();
-        Ok(PollResult { cancelled, event: event && !self.complete, guest: next(), stdout, stderr })
+        let [stdout, stderr, replies] =
+            [&self.stdout, &self.stderr, &self.replies].map(|it| it.pipe.is_some() && next());
+        Ok(PollResult {
+            cancelled,
+            event: event && !self.complete,
+            guest: next(),
+            stdout,
+            stderr,
+            replies,
+        })
     }
 
     fn apply(
@@ -286,6 +295,15 @@ impl Running {
             SandboxEvent::Failed(error) => return Err(build_error(error)),
             SandboxEvent::Declined(what) => return Err(EngineError::NeedsSandbox(what)),
             SandboxEvent::Ended(exit) => self.program_exit = Some((exit, self.run_time())),
+            // Init kills it next.
+            SandboxEvent::Resting(_) if self.timed_out => {}
+            SandboxEvent::Resting(exit) => {
+                let put = store.put_bytes(&self.reply.take().unwrap_or_default());
+                let name = ValueName(put.map_err(|error| EngineError::Store(error.into()))?);
+                let file = OutputObject::File { name, executable: false };
+                self.outputs.extend(outputs.first().map(|(tag, _)| ((*tag).clone(), file)));
+                (self.program_exit, self.is_resting) = (Some((exit, self.run_time())), true);
+            }
             SandboxEvent::Overwhelmed(out_of_memory) => self.record_kill(out_of_memory),
             SandboxEvent::Excess(excess) => {
                 self.excess = Some(excess);
@@ -355,7 +373,8 @@ impl Running {
         if let Some(guest) = self.guest.as_ref().filter(|_| !self.timed_out) {
             self.postpone(guest.take_lost_time());
         }
-        if self.complete || self.frozen_since.is_some() || !is_over(self.deadline) {
+        let is_waiting = self.is_resting || self.frozen_since.is_some();
+        if self.complete || is_waiting || !is_over(self.deadline) {
             return;
         }
         let is_asked = !self.timed_out && self.program_exit.is_none();
@@ -379,7 +398,7 @@ impl Running {
     }
 
     fn outcome(
-        mut self,
+        &mut self,
         outputs: &[(&Tag, &Output)],
         store: &Store,
     ) -> Result<Outcome, EngineError> {
@@ -392,23 +411,21 @@ impl Running {
         if let Some(path) = self.dropped.take() {
             self.stderr.add_notice(&format!("{path} is no output, so it was dropped"));
         }
-        let stream = |stream: &mut Stream| std::mem::replace(stream, Stream::closed());
+        let earlier = std::mem::replace(&mut self.earlier_cpu_time, program_exit.cpu_time);
         Ok(Outcome {
             exit,
             outputs: found,
             missing,
-            stdout: stream(&mut self.stdout).store(store)?,
-            stderr: stream(&mut self.stderr).store(store)?,
+            stdout: self.stdout.store(store)?,
+            stderr: self.stderr.store(store)?,
             usage: Usage {
                 wall_time: wall.into(),
-                cpu_time: program_exit.cpu_time,
+                cpu_time: program_exit.cpu_time.checked_sub(earlier).unwrap_or(Span::ZERO),
                 memory_peak_bytes: program_exit.memory_peak_bytes,
             },
         })
     }
-}
 
-impl Running {
     fn exit(&self, program_exit: &ProgramExit) -> Result<Exit, EngineError> {
         if self.timed_out {
             return Ok(Exit::TimedOut);
@@ -433,12 +450,6 @@ impl Running {
             0 => Exit::Code((program_exit.status >> 8) & 0xff),
             signal => Exit::Signal(signal),
         })
-    }
-}
-
-impl Stream {
-    fn closed() -> Self {
-        Self { pipe: None, kept: Vec::new(), cut: 0 }
     }
 }
 
