@@ -5,4 +5,5 @@ mod inputs;
 mod real_suites;
 mod reports;
 mod runner_compatibility;
+mod shared_start;
 mod surroundings;

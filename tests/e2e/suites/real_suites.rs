@@ -66,8 +66,7 @@ fn a_crate_on_five_members() {
     let members = TestMesh::on_loopback(5);
     let plain = r"cargo test --offline | sed -n 's/^test \(.*\) \.\.\. ok$/\1/p'";
     let tested = compare(&project, members.home(0), plain, "--remote-only");
-    let here = tested.names("worker", None::<&str>);
-    assert!(!here.is_empty() && here.iter().all(|name| is_doctest(name)), "{here:?}");
+    assert_eq!(tested.names("worker", None::<&str>), [""; 0]);
     project.edit("echo '#[test] fn added() {}' >> tests/lib.rs");
     let again = test(&project, members.home(0), "--local");
     assert!(

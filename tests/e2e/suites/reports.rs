@@ -36,6 +36,31 @@ fn doctests_and_examples_count_as_under_cargo() {
 }
 
 #[test]
+fn doctests_run_on_another_member_and_fail_only_here() {
+    let library = "/// ```\n/// assert_eq!(p::f(), 1);\n/// ```\npub fn f() -> u8 { 1 }\n";
+    let manifest = "[workspace]\n[package]\nname = 'p'\nedition = '2021'\n[lib]\ntest = false\n";
+    let project = Project::made([("Cargo.toml", manifest), ("src/lib.rs", library)]);
+    let (members, name) = (TestMesh::on_loopback(2), ["src/lib.rs - f (line 1)"]);
+    assert_eq!(test(&project, members.home(0), "--remote-only").names("worker", "n1"), name);
+    assert_eq!(test(&project, members.home(0), "").names("cached", true), name);
+    project.edit("sed -i 's/{ 1 }/{ 2 }/' src/lib.rs");
+    let done = test(&project, members.home(0), "--remote-only");
+    assert_eq!((done.failed(), done.names("worker", None::<&str>)), (name.into(), name.into()));
+}
+
+#[test]
+fn the_only_build_directory_of_cmake_needs_no_name() {
+    let list = "project(p NONE)\nenable_testing()\nadd_test(NAME one COMMAND true)\n";
+    let (project, mesh) = (Project::made([("CMakeLists.txt", list)]), MeshHome::new());
+    project.edit("cmake -B out");
+    for arguments in ["", "ctest"] {
+        assert_eq!(test(&project, &mesh, arguments).names("verdict", "passed"), ["one"]);
+    }
+    project.edit("cmake -B other");
+    assert!(test(&project, &mesh, "").0.stderr.contains("several build directories"));
+}
+
+#[test]
 fn tests_see_the_session_here_and_on_other_members() {
     let (project, members) = (Project::made([("in", "")]), TestMesh::on_loopback(2));
     let socket = project.directory().join("agent");

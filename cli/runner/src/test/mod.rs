@@ -398,8 +398,8 @@ impl Run<'_> {
         let Finished { task, end, time, member, .. } = finished;
         let suite = task.tag.suite;
         let (run, mut end) = (&mut self.suites[suite], end.or_else(end_without_start)?);
-        if run.piece.is_some() && end.is_disturbed && end.code != SUCCESS {
-            self.enqueue(task.tag, Way::Unwatched);
+        if run.piece.is_some() && (end.is_disturbed || member.is_some()) && end.code != SUCCESS {
+            self.enqueue(task.tag, if end.is_disturbed { Way::Unwatched } else { Way::Here });
             return Ok(());
         }
         if run.piece.is_some()
@@ -411,7 +411,7 @@ impl Run<'_> {
         }
         if let Some(piece) = run.piece.take() {
             end.sections.retain(|_| !task.tag.has_withheld);
-            return self.on_end_of_piece(suite, piece, end, time);
+            return self.on_end_of_piece(suite, piece, end, time, member);
         }
         let output = output_of(&mut end)?;
         self.on_end_of_shard(task.tag, (&end, &output), time, member.as_ref())

@@ -1,4 +1,4 @@
-//! Suites that run in one piece: one command on this machine runs all their tests.
+//! Suites that run in one piece: one command runs all their tests.
 //!
 //! A report that the runner writes itself (coverage, JUnit) describes one process. It covers the suite only if that
 //! process runs every test, so no verdict is reused. The exit status of the process then counts, as without mesh.
@@ -58,8 +58,12 @@ impl Piece {
 impl Run<'_> {
     /// Queues the piece of a suite, if it has one.
     pub(super) fn start_piece(&mut self, suite: usize) {
-        if let Some(piece) = &self.suites[suite].piece {
-            self.enqueue(Shard::new(suite, piece.positions.clone()), Way::Here);
+        let run = &self.suites[suite];
+        if let Some(piece) = &run.piece {
+            // Reports are written here, and so are the verdicts that count after a failure.
+            let stays = run.record.one_piece.is_some() || piece.runs > 0;
+            let way = if stays { Way::Here } else { Way::Anywhere };
+            self.enqueue(Shard::new(suite, piece.positions.clone()), way);
         }
     }
 
@@ -70,6 +74,7 @@ impl Run<'_> {
         mut piece: Piece,
         mut end: RecordedEnd,
         time: Duration,
+        member: Option<String>,
     ) -> Result<(), TestError> {
         let (options, run, output) = (self.options, &mut self.suites[suite], output_of(&mut end)?);
         let code = (end.signal.is_none() && !end.is_timed_out).then_some(end.code);
@@ -128,7 +133,7 @@ impl Run<'_> {
                 verdict,
                 time,
                 output: output.clone(),
-                member: None,
+                member: member.clone(),
                 inputs: inputs.clone(),
             };
             run.record.add(name.clone(), last);
@@ -140,7 +145,7 @@ impl Run<'_> {
                 runs,
                 failures,
                 seconds: time.as_secs_f64(),
-                worker: None,
+                worker: member.clone(),
                 output,
             }))?;
         }

@@ -18,6 +18,10 @@ const STARTS: u32 = 20;
 /// Longest start of a program that is assumed, apart from loading a file of tests.
 const START_MAX: Duration = Duration::from_millis(500);
 
+/// Number of files from which further ones do not lower that estimate. Real suites spend a third to a half of their listing
+/// on common packages.
+const FILES_PER_START: usize = 3;
+
 /// Duration above which a shard is not made longer. A failure is shown when its shard ends.
 const LONG: Duration = Duration::from_secs(2);
 
@@ -74,10 +78,11 @@ pub(super) fn units<'p>(
     positions.chunk_by(|one, next| one < next && tests[one + 1..=*next].iter().all(|it| it.is_tied))
 }
 
-/// Estimates how long a shard takes before its first test. The listing loads all files of tests, and a shard at least one.
+/// Estimates how long a shard takes before its first test. The listing loads all files of tests, and a shard at least one,
+/// and the packages that they have in common.
 pub(super) fn start_of(tests: &[Test], listing: Duration) -> Duration {
     let files = BTreeSet::from_iter(tests.iter().filter_map(|test| test.file.as_ref())).len();
-    let file = listing.checked_div(u32::try_from(files).unwrap_or(u32::MAX));
+    let file = listing.checked_div(files.min(FILES_PER_START) as u32);
     listing.min(START_MAX).max(file.unwrap_or_default())
 }
 

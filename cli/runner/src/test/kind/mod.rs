@@ -231,7 +231,9 @@ pub(super) fn suites(
     let directory = &places.directory;
     let named = KINDS.iter().find(|(name, _)| options.paths.first().is_some_and(|it| it == *name));
     let given = &options.paths[usize::from(named.is_some())..];
-    let here = [PathBuf::from(".")];
+    let may_be_ctest = given.is_empty() && named.is_none_or(|(_, kind)| *kind == Named::Ctest);
+    let build = if may_be_ctest { build_directory(named.is_some())? } else { None };
+    let here = [build.unwrap_or_else(|| PathBuf::from("."))];
     let (mut suites, mut of_pytest) = (Vec::new(), Vec::new());
     for path in if given.is_empty() { &here } else { given } {
         let (file, arguments) = (directory.join(path), &options.arguments[..]);
@@ -275,6 +277,23 @@ pub(super) fn suites(
         suites.push(pytest::suite([&of_pytest[..], &options.arguments].concat(), directory));
     }
     Ok(suites)
+}
+
+/// Returns the build directory in this one, if this is a project of CMake, and no other suite is meant.
+fn build_directory(is_named: bool) -> Result<Option<PathBuf>, BuildError> {
+    let here = Path::new(".");
+    let has_other = here.join("Cargo.toml").exists() || pytest::is_in(here);
+    let is_source = here.join("CMakeLists.txt").exists() && !here.join(ctest::TEST_FILE).exists();
+    if !is_source || has_other && !is_named {
+        return Ok(None);
+    }
+    let below = here.read_dir().map_err(BuildError::io(here))?.flatten();
+    let mut builds = below.map(|it| PathBuf::from(it.file_name())).filter(|it| it.join(ctest::TEST_FILE).exists());
+    match (builds.next(), builds.next()) {
+        (Some(one), Some(_)) => Err(BuildError::new(ErrorKind::Usage, "there are several build directories")
+            .hint(format!("name one: mesh test {}", one.display()))),
+        (only, _) => Ok(only),
+    }
 }
 
 /// Recognises a suite without running it: a program that is none may do anything.

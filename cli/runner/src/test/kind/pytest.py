@@ -1,7 +1,7 @@
 """Lists or runs tests for `mesh test`: python -c THIS MARK SEAT COUNT [FILE NAME]… ARGUMENT…
 
 With a COUNT of 0, lists the tests. Otherwise, each file runs in a copy of this process, so that its tests depend only
-on the modules that they import themselves. Events are lines of JSON after a record separator (RFC 7464). A second
+on the modules that they import themselves, or that most of the files do. Events are lines of JSON after a record separator (RFC 7464). A second
 line of a FILE has the `Surroundings` that other files create for it. An empty FILE is the previous one, and so is `+`,
 for a test that is tied to the previous one, and `|`, for the first test of another lane. Lanes run at the same time.
 SEAT has the number of each lane among all that run at once, their maximum, the id of the run, and the seconds after
@@ -11,6 +11,7 @@ With --one-piece=SECONDS in place of MARK, one ordinary session runs the tests, 
 SECONDS is the time limit of each test, or 0.
 """
 
+import atexit
 import contextlib
 import dis
 import gc
@@ -25,6 +26,7 @@ import shutil
 import signal
 import sys
 import tempfile
+import threading
 
 # All that the import creates stays in use.
 gc.disable()
@@ -61,6 +63,9 @@ SESSION_OPTIONS = {
 #: Minimum number of tests that a command leaves to others. Fewer are not worth more starts.
 RETURNED_MIN = 8
 
+#: Time after which a command with a shared start leaves tests to others, in such starts.
+STARTS = 10
+
 #: Exit status of a process whose tests lack a module that other files of tests may import.
 NEEDS_OTHERS = 99
 
@@ -80,6 +85,8 @@ def emit(event, value):
 
 
 class Plugin:
+    ends_quickly = False
+
     def __init__(self, scratch):
         self.scratch = scratch
 
@@ -154,11 +161,13 @@ class Surroundings:
 
     `before` and `after` are the directories in front of and behind the first `sys.path`, when the file is collected
     and when tests run. `packages` are those that the import mode `importlib` has loaded, with their directories.
-    `places` are directories whose conftest.py affects all tests.
+    `places` are directories whose conftest.py affects all tests. `imports` may be loaded before the file, but only
+    after the nearest conftest.py that may prepare them, which is `levels` directories above the file.
     """
 
-    def __init__(self, before=((), ()), after=((), ()), packages=(), places=()):
+    def __init__(self, before=((), ()), after=((), ()), packages=(), places=(), imports=None, levels=None):
         self.before, self.after, self.packages, self.places = before, after, dict(packages), places
+        self.imports, self.levels = imports, levels
 
     def find_spec(self, name, path=None, target=None):
         return importlib.machinery.PathFinder.find_spec(name, [self.packages[name]]) if name in self.packages else None
@@ -187,8 +196,8 @@ class Lister(Plugin):
                     top = top.parent
                 self.roots.setdefault(top.stem, (str(top.parent), collector.path))
 
-    def surroundings(self, files, places):
-        """Yields the second line of each of these files."""
+    def surroundings(self, files, places, preparing):
+        """Yields the second line of each of these files, which are given with their modules."""
         added = [it for it in dict.fromkeys(sys.path) if it not in self.first_path]
         idle = {it for it in added if has_only_tests(it, files)} if len(added) > DIRECTORIES_MAX else set()
 
@@ -199,12 +208,14 @@ class Lister(Plugin):
 
         loaded = {name: (root, first) for name, (root, first) in self.roots.items() if name in sys.modules}
         for file in files:
-            own = str(file.parent)
+            own, imports = str(file.parent), beginning_of(files[file])[0]
             found = {
                 "before": additions(self.paths.get(file, []), None),
                 "after": additions(sys.path, own),
                 "packages": {name: root for name, (root, first) in loaded.items() if first not in files or name != first.stem},
                 "places": [str(place) for place in places if place not in file.parents],
+                "imports": None if imports is None else {name: is_installed(name) for name in imports},
+                "levels": next((at for at, it in enumerate(file.parents) if it in preparing), None),
             }
             yield json.dumps(found, ensure_ascii=not str(file).isprintable())
 
@@ -234,8 +245,12 @@ class Lister(Plugin):
         hooks = (getattr(session.config.hook, f"pytest_{name}") for name in ("collection_modifyitems", "configure"))
         plugins = {pathlib.Path(hook.plugin_name) for caller in hooks for hook in caller.get_hookimpls()}
         places = sorted(plugin.parent for plugin in plugins if plugin.name == "conftest.py")
-        files = dict.fromkeys(item.path for item in session.items)
-        lines = dict(zip(files, self.surroundings(files, places)))
+        files = {item.path: item.getparent(pytest.Module) for item in session.items}
+        # Other collectors, such as that of doctests, may not have imported their files.
+        files = {path: node.obj if type(node) is pytest.Module else None for path, node in files.items()}
+        conftests = (it for name, it in session.config.pluginmanager.list_name_plugin() if name.endswith("conftest.py") and it)
+        preparing = {pathlib.Path(it.__file__).parent for it in conftests if beginning_of(it)[1]}
+        lines = dict(zip(files, self.surroundings(files, places, preparing)))
         previous, previous_path = set(), None
         for item in session.items:
             owners = shared.intersection(item.listchain())
@@ -287,6 +302,8 @@ class Reporter(Plugin):
         # By function: the tests that it no longer has; the reports of their stand-ins, and the number of those to come.
         self.renamed, self.stand_ins = {}, {}
         self.has_begun = self.has_returned = self.collects_all = self.needs_others = False
+        # In the process that starts for several files: those, and what its start leaves.
+        self.sharing, self.effects = [], None
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_load_initial_conftests(self, early_config):
@@ -298,10 +315,7 @@ class Reporter(Plugin):
         if self.has_workers:
             variables = {"WORKER": "workerid", "WORKER_COUNT": "workercount", "TESTRUNUID": "testrunuid"}
             os.environ.update({f"PYTEST_XDIST_{name}": str(self.worker[key]) for name, key in variables.items()})
-        # The files share the loading of plugins. A conftest.py may start threads, or create files that it removes at exit.
-        file, self.names = self.fork_for_each_file()
-        self.file, _, line = file.rpartition("\n")
-        self.surroundings = Surroundings(**json.loads(line))
+        self.fork_for_files()
         if self.surroundings.packages:
             sys.meta_path.insert(0, self.surroundings)
         self.patch = pytest.MonkeyPatch()
@@ -313,7 +327,7 @@ class Reporter(Plugin):
 
     def narrow_searches(self):
         """Keeps this file from depending on the others that pytest passes on the way to it."""
-        glob, names = pathlib.Path.glob, "modules" if self.collects_all else "setup"
+        glob = pathlib.Path.glob
 
         def glob_for_conftests(path, pattern, **how):
             if pattern != "test*" or frame_at(1).f_globals.get("__name__") != "_pytest.config":
@@ -324,7 +338,10 @@ class Reporter(Plugin):
         self.patch.setattr(pathlib.Path, "glob", glob_for_conftests)
         for module in sys.modules["_pytest.main"], sys.modules["_pytest.python"]:
             if scandir := getattr(module, "scandir", None):
-                self.patch.setattr(module, "scandir", lambda path, *more, usual=scandir: announce(path, names) or usual(path, *more))
+                self.patch.setattr(module, "scandir", lambda path, *more, usual=scandir: self.announce(path) or usual(path, *more))
+
+    def announce(self, path):
+        announce(path, "modules" if self.collects_all else "setup")
 
     def should_return(self):
         """Returns true if the tests that have not begun are better run by further commands."""
@@ -353,36 +370,99 @@ class Reporter(Plugin):
         shutil.rmtree(self.scratch, ignore_errors=True)
         os._exit(0)
 
-    def fork_for_each_file(self):
-        """Returns a file and its tests in each new process, one after the other. Ends this one."""
+    def choose(self, file):
+        self.file, self.surroundings = parts_of(file)
+        self.names = self.files[file]
+
+    def begin_file(self):
+        if not self.lanes[1:]:
+            os.path.exists(self.mark)
+        emit("file", None)
+
+    def fork_for_files(self):
+        """Returns in a process for each file, one after the other, or first in one that starts for several. Ends this one."""
         if len(self.files) > 1:
             share_compiled_code(f"{self.scratch}/code")
-        self.began, status = self.clock().elapsed, 0
-        for file in self.files.items():
+        self.began, status, files, sharing = self.clock().elapsed, 0, list(self.files), files_for_one_start(self.files)
+        if sharing:
+            if not (child := os.fork()):
+                self.sharing, self.effects = sharing, StartEffects()
+                return self.choose(sharing[0])
+            status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+            is_shared = os.path.exists(f"{self.scratch}/shared")
+            if is_shared and not status:
+                self.patience = float(pathlib.Path(f"{self.scratch}/shared").read_text())
+            if not is_shared and status == NEEDS_OTHERS and (status := self.fork_for(sharing[0], [True])) is None:
+                return
+            done = set(sharing if is_shared else sharing[:1])
+            files = [it for it in files if it not in done]
+            self.left -= sum(len(self.files[it]) for it in done)
+        if status or (status := self.fork_for_each(files)) is not None:
+            shutil.rmtree(self.scratch, ignore_errors=True)
+            end_with(status)
+
+    def fork_for_each(self, files):
+        """Returns nothing in a process for each file, one after the other, and then the exit status."""
+        for file in files:
             if self.should_return():
                 break
-            if not self.lanes[1:]:
-                os.path.exists(self.mark)
-            emit("file", None)
-            for self.collects_all in False, True:
-                if not (child := os.fork()):
-                    return file
-                status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-                if status != NEEDS_OTHERS or self.collects_all:
-                    break
+            self.begin_file()
+            # After a failure, mesh shows it, and runs the other files with another command.
+            if (status := self.fork_for(file, [False, True])) != 0:
+                return status
+            self.left -= len(self.files[file])
+        return 0
+
+    def fork_for(self, file, ways):
+        for self.collects_all in ways:
+            if self.collects_all:
                 emit("again", None)
-            if status:
-                # mesh shows the failure, and runs the other files with another command.
-                break
             shutil.rmtree(f"{self.scratch}/cache", ignore_errors=True)
-            self.left -= len(file[1])
-        shutil.rmtree(self.scratch, ignore_errors=True)
-        if status < 0:
-            os.kill(os.getpid(), -status)
-        os._exit(status)
+            if not (child := os.fork()):
+                return self.choose(file)
+            if (status := os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])) != NEEDS_OTHERS:
+                break
+        return status
+
+    def share_start(self, config):
+        """Loads what the files have in common, and returns in a process for each. If that is unsafe, this one runs the first."""
+        is_loaded = not self.effects.has_any and self.load_common(config)
+        if not (self.effects.end() and is_loaded):
+            return self.begin_file()
+        # Another command would need this time again.
+        self.patience = max(self.patience, STARTS * (self.clock().elapsed - self.began))
+        pathlib.Path(f"{self.scratch}/shared").write_text(str(self.patience))
+        gc.freeze()
+        if (status := self.fork_for_each(self.sharing)) is not None:
+            end_with(status)
+        # The last file shows whether the modules can be destroyed, as the end of a plain session does.
+        self.ends_quickly = self.file != parts_of(self.sharing[-1])[0]
+
+    def load_common(self, config):
+        files, surroundings = zip(*map(parts_of, self.sharing))
+        mode, root = config.getoption("importmode"), pathlib.Path(self.file).parent
+        while (root / "__init__.py").exists():
+            root = root.parent
+        Surroundings.arrange(*self.surroundings.before)
+        try:
+            load_conftests(config, common_directory(files))
+            # As pytest does before it imports the first file.
+            added = [str(root)] * (mode != "importlib" and str(root) not in sys.path)
+            Surroundings.arrange(*(([], added) if mode == "append" else (added, [])))
+            try:
+                for name in common_imports([it.imports for it in surroundings]):
+                    importlib.import_module(name)
+            finally:
+                sys.path[:] = [it for it in sys.path if it not in added]
+        except BaseException:
+            # Collecting raises it again.
+            return False
+        return True
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection(self, session):
+        if self.sharing:
+            self.share_start(session.config)
         if not self.collects_all:
             session.config.args[:] = [self.file]
         # Until now, plugins have taken this process for one without workers, and have done the work of a controller.
@@ -467,6 +547,51 @@ class Reporter(Plugin):
         for name in () if group[1] else self.renamed[function_of(nodeid)]:
             emit("begin", name)
             emit_end(group[0])
+
+
+def parts_of(file):
+    path, _, line = file.rpartition("\n")
+    return path, Surroundings(**json.loads(line))
+
+
+def common_directory(paths):
+    return pathlib.Path(os.path.commonpath([os.path.dirname(it) for it in paths]))
+
+
+def files_for_one_start(files):
+    """Returns the largest group of two or more files that begin with imports, and have the same conftest.py and packages."""
+    groups = {}
+    for file, (path, around) in zip(files, map(parts_of, files)):
+        if around.imports is not None:
+            preparing = around.levels is not None and pathlib.Path(path).parents[around.levels]
+            groups.setdefault(repr((around.packages, around.places, preparing)), []).append(file)
+    largest = max(groups.values(), key=len, default=[])
+    return largest if largest[1:] else []
+
+
+def load_conftests(config, directory):
+    """Loads each conftest.py on the way to a directory, as collecting does. pytest has no public function for that."""
+    manager, mode = config.pluginmanager, config.getoption("importmode")
+    if pytest.version_tuple < (8, 1):
+        return getattr(manager, "_loadconftestmodules", manager._getconftestmodules)(directory, mode, config.rootpath)
+    how = {"consider_namespace_packages": config.getini("consider_namespace_packages")}
+    manager._loadconftestmodules(directory, mode, config.rootpath, **how)
+
+
+def end_quickly(status):
+    """Ends as Python does, but destroys no objects. That would copy all memory that the process shares."""
+    threading._shutdown()
+    atexit._run_exitfuncs()
+    for stream in sys.stdout, sys.stderr, EVENTS:
+        with contextlib.suppress(OSError, ValueError):
+            stream.flush()
+    os._exit(status)
+
+
+def end_with(status):
+    if status < 0:
+        os.kill(os.getpid(), -status)
+    os._exit(status)
 
 
 def function_of(name):
@@ -558,7 +683,11 @@ class Observer:
 def run_pytest(arguments, plugin, *more):
     scratch, owner = tempfile.mkdtemp(prefix="mesh-pytest-"), os.getpid()
     try:
-        return int(pytest.main([*arguments, "-q", "-o", f"cache_dir={scratch}/cache"], [plugin(scratch, *more)]))
+        plugin = plugin(scratch, *more)
+        status = int(pytest.main([*arguments, "-q", "-o", f"cache_dir={scratch}/cache"], [plugin]))
+        if plugin.ends_quickly:
+            end_quickly(status)
+        return status
     finally:
         if os.getpid() == owner:
             shutil.rmtree(scratch, ignore_errors=True)

@@ -23,6 +23,7 @@ static DRIVER: LazyLock<String> = LazyLock::new(|| {
         "if b'MESH_PROJECT_ROOT' in posix.environ: exec(r'''",
         include_str!("ties.py"),
         "''', {})\n",
+        include_str!("pytest_start.py"),
         include_str!("pytest.py"),
     ];
     parts.concat()

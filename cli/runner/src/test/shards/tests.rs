@@ -88,7 +88,7 @@ fn long_tests_come_first() {
 #[test]
 fn a_large_file_makes_a_long_start() {
     let start = |files| start_of(&suite(&vec![(1, 0); files]), ms(4000)).as_millis();
-    assert_eq!([0, 1, 2, 100].map(start), [500, 4000, 2000, 500]);
+    assert_eq!([0, 1, 2, 100].map(start), [500, 4000, 2000, 1333]);
 }
 
 proptest! {

@@ -1,0 +1,68 @@
+//! Files of pytest share the imports with which they begin, where that changes no verdict.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use mesh_tests::{MeshHome, Project};
+
+use crate::suites::basics::{pytest_with, test};
+
+/// A test that notes which import of the package it has seen.
+const NOTING: &str = "import pkg\ndef test(): pkg.check(); print(pkg.AT, file=open('seen', 'a'))\n";
+
+/// Returns a project with four such files, and with more in its package.
+fn project(more: &str, others: &[(&str, &str)]) -> Option<Project> {
+    let package = format!("import os, time\nAT = time.monotonic_ns()\ndef check(): pass\n{more}\n");
+    let files = ["test_a.py", "test_b.py", "test_c.py", "test_d.py"].map(|name| (name, NOTING));
+    pytest_with(&[&files[..], &[("pkg.py", &package)], others].concat())
+}
+
+/// Runs all tests, which have to pass, and returns the number of imports that they have seen.
+fn imports(project: &Project) -> usize {
+    test(project, &MeshHome::new(), "-j1").0.ok();
+    let seen = fs::read_to_string(project.directory().join("seen")).unwrap();
+    BTreeSet::from_iter(seen.lines()).len()
+}
+
+#[test]
+fn files_import_their_package_once_and_after_their_conftest() {
+    let conftest = [("conftest.py", "import os\nos.environ['SET'] = '1'\n")];
+    let Some(project) = project("assert os.environ['SET']", &conftest) else { return };
+    assert_eq!(imports(&project), 1);
+}
+
+#[test]
+fn a_file_that_prepares_its_import_starts_alone() {
+    let text = "import os\nos.environ['SET'] = '1'\nimport pkg\ndef test(): assert pkg.SET\n";
+    let Some(project) = project("SET = os.getenv('SET')", &[("test_0.py", text)]) else { return };
+    assert_eq!(imports(&project), 1);
+}
+
+#[test]
+fn a_start_that_leaves_a_thread_or_a_directory_is_not_shared() {
+    for more in [
+        "import threading\nthread = threading.Thread(target=time.sleep, args=[600], daemon=True)\n\
+         thread.start()\ndef check(): assert thread.is_alive()",
+        "import tempfile\nplace = tempfile.TemporaryDirectory()\ndef check(): os.listdir(place.name)",
+    ] {
+        let Some(project) = project(more, &[]) else { return };
+        assert_eq!(imports(&project), 4, "{more}");
+    }
+}
+
+#[test]
+fn an_edit_of_a_shared_module_runs_all_its_files_again() {
+    let text = "import pkg, own\ndef test(): pkg.check()\n";
+    let files = [("pkg.py", "def check(): pass\n"), ("test_0.py", text), ("own.py", "")];
+    let others =
+        ["test_a.py", "test_b.py"].map(|name| (name, "import pkg\ndef test(): pkg.check()\n"));
+    let (Some(project), mesh) = (pytest_with(&[&files[..], &others].concat()), MeshHome::new())
+    else {
+        return;
+    };
+    assert_eq!(test(&project, &mesh, "-j1").ran().len(), 3);
+    project.edit("echo 'x = 1' > own.py");
+    assert_eq!(test(&project, &mesh, "-j1").ran(), ["test_0.py::test"]);
+    project.edit("echo 'def check(): assert False' > pkg.py");
+    assert_eq!(test(&project, &mesh, "-j1").failed().len(), 3);
+}
