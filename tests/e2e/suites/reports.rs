@@ -5,7 +5,7 @@ use std::os::unix::net::UnixListener;
 
 use mesh_tests::{MeshHome, Project, TestMesh, binary, finished};
 
-use crate::suites::basics::{test, test_with, with_pytest};
+use crate::suites::basics::{in_environment, test, test_with, with_pytest};
 
 fn read(project: &Project, path: &str) -> String {
     fs::read_to_string(project.directory().join(path)).unwrap()
@@ -108,10 +108,18 @@ fn two_files() -> Option<Project> {
 fn coverage_is_that_of_the_whole_suite() {
     let (Some(project), mesh) = (two_files(), MeshHome::new()) else { return };
     project.edit("cd own; echo 'addopts = --cov=lib --cov-report=xml' >> pytest.ini; printf '[report]\\nfail_under = 100\\n' > .coveragerc");
-    for _ in 0..2 {
-        let done = test(&project, &mesh, "-C own pytest");
-        assert_eq!((done.0.code, done.ran().len()), (Some(0), 2));
-        assert!(done.0.stderr.contains("in one piece: it measures coverage"));
+    let steps = [
+        ("-j1", 2, ":"),
+        ("", 0, "echo '# more' >> own/test_a.py"),
+        ("", 1, ":"),
+        ("--retries 1", 2, ":"),
+    ];
+    for (options, count, edit) in steps {
+        let done = test(&project, &mesh, &format!("-C own {options} pytest"));
+        assert_eq!((done.0.code, done.ran().len()), (Some(0), count), "{:?}", done.0);
+        let is_whole = done.0.stderr.contains("in one piece: it measures coverage");
+        assert_eq!(is_whole, options.contains("retries"));
+        project.edit(edit);
         assert!(
             read(&project, "own/coverage.xml").contains(r#"lines-valid="4" lines-covered="4""#)
         );
@@ -121,6 +129,36 @@ fn coverage_is_that_of_the_whole_suite() {
     let done = test(&project, &mesh, "-C own --junit r.xml pytest");
     assert_eq!((done.0.code, done.failed()), (Some(1), vec!["(whole suite)"]));
     assert!(read(&project, "own/r.xml").contains(r#"tests="2" skipped="0" failures="1""#));
+}
+
+#[test]
+fn reports_are_merged_from_other_members_as_pytest_writes_them() {
+    let Some(project) = two_files() else { return };
+    let members = TestMesh::on_loopback(2);
+    project.edit(
+        "cd own; printf 'import pytest\\n@pytest.mark.skip(reason=\"why\")\\ndef test_s(): pass\\n\
+         @pytest.mark.xfail\\ndef test_x(): 1 / 0\\ndef test_p(record_property): record_property(\"k\", 1)\\n' > test_c.py; \
+         echo 'def test_f(): assert 1 == 2' > test_d.py",
+    );
+    let options = "--cov=. --cov-branch --cov-report=lcov --junitxml=own.xml --durations=1";
+    let reports = || {
+        project.edit("cd own; sed -Ei 's/ (time|timestamp)=\"[^\"]*\"//g' own.xml");
+        let found = ["own/own.xml", "own/coverage.lcov"].map(|it| read(&project, it));
+        project.edit("cd own; rm own.xml coverage.lcov .coverage; ! ls .coverage.*");
+        found
+    };
+    let mut plain = in_environment(&project, "sh");
+    plain.args(["-c", &format!("cd own; pytest {options}")]).output().unwrap();
+    let expected = reports();
+    for (way, count) in [("--remote-only", 6), ("", 1)] {
+        let done = test(&project, members.home(0), &format!("-C own {way} pytest -- {options}"));
+        assert_eq!((done.0.code, done.failed()), (Some(1), vec!["test_d.py::test_f"]));
+        assert!(done.names("worker", "n1").len() >= 2 && done.ran().len() == count, "{:?}", done.0);
+        assert_eq!(reports(), expected);
+    }
+    project.edit("echo 'def test_f(): __import__(\"os\").abort()' > own/test_d.py");
+    test(&project, members.home(0), &format!("-C own pytest -- {options}"));
+    assert!(reports()[0].contains(r#"failures="1" skipped="2" tests="6""#));
 }
 
 #[test]

@@ -34,6 +34,7 @@ impl Record {
             self.set_tests(state.tests);
             (self.listing, self.listing_time, self.one_piece) =
                 (state.listing, state.listing_time, state.one_piece);
+            self.is_mergeable = state.is_mergeable;
         }
         self.listing
     }

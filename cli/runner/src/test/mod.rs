@@ -18,6 +18,7 @@ mod options;
 mod piece;
 mod record;
 mod released;
+mod reports;
 mod rerun;
 mod seats;
 mod shards;
@@ -46,6 +47,7 @@ pub use self::options::TestOptions;
 use self::piece::Piece;
 use self::record::{LastRun, Record};
 pub use self::released::{TestEvent, TestObserver, run};
+use self::reports::PartWriter;
 use self::rerun::Rerun;
 use self::seats::Seats;
 use self::shards::Shards;
@@ -65,6 +67,8 @@ struct SuiteRun {
     record: Record,
     /// The listing has failed, so that only the runner can tell which tests there are.
     is_unlisted: bool,
+    /// Its [reports] are merged from those of its shards.
+    merges: bool,
     shards: Shards,
     /// Maximum number of its commands that run at the same time.
     limit: Option<usize>,
@@ -129,6 +133,7 @@ pub async fn execute(
             suite,
             record,
             is_unlisted: false,
+            merges: false,
             shards,
             limit: None,
             piece: None,
@@ -191,7 +196,8 @@ impl Run<'_> {
         }
         for (suite, positions) in selected.iter().enumerate() {
             self.suites[suite].set_limit();
-            match self.suites[suite].record.one_piece.clone() {
+            self.suites[suite].merges = self.can_merge(&self.suites[suite], stage);
+            match self.suites[suite].one_piece().cloned() {
                 Some(reason) if matches!(stage, Stage::Submit(_)) => {
                     let name = &self.suites[suite].suite.name;
                     let text = format!("cannot submit the tests of {name}: {reason}");
@@ -213,6 +219,9 @@ impl Run<'_> {
             return Ok(());
         }
         self.run_shards(true).await?;
+        for suite in 0..self.suites.len() {
+            self.merge_reports(suite).await?;
+        }
         self.note_traces()?;
         self.events.emit(Event::TestsEnded)
     }
@@ -245,6 +254,7 @@ impl Run<'_> {
             }
             let output = output_of(&mut end)?;
             run.record.one_piece = run.suite.kind.reason_for_one_piece(&output);
+            run.record.is_mergeable = run.suite.kind.is_mergeable(&output);
             let mut tests = match (end.code, run.suite.kind.without_list()) {
                 (0, _) => run.suite.kind.tests(&output),
                 (_, Some(whole)) => vec![whole],
@@ -299,7 +309,7 @@ impl Run<'_> {
     ) -> Result<(), TestError> {
         let is_complete = self.selects_all();
         let (options, run) = (self.options, &mut self.suites[suite]);
-        let (record, tests) = (&run.record, &run.record.tests);
+        let (record, tests, merges) = (&run.record, &run.record.tests, run.merges);
         let mut misses_variable = |test: &Test| {
             let inputs = record.runs.get(&test.name)?.inputs.as_ref().ok()?;
             run.withheld
@@ -323,12 +333,17 @@ impl Run<'_> {
             (!is_remembered(test) && failed_files.contains(test.file.as_ref()?))
                 .then_some(Reason::BesideFailure)
         };
+        let lacks_part = |test: &Test| {
+            let is_lost = merges && !record.runs.get(&test.name)?.has_part(self.store);
+            is_lost.then(|| Reason::Doubt("its part of the reports is not known".to_owned()))
+        };
         let mut reason = |at: &usize| match options.no_memo || options.repeat.is_some() {
             true => Some(Reason::Asked),
             false => record
                 .reason_to_run(&tests[*at], is_remembered(&tests[*at]), checker)
                 .or_else(|| beside_failure(&tests[*at]))
-                .or_else(|| misses_variable(&tests[*at])),
+                .or_else(|| misses_variable(&tests[*at]))
+                .or_else(|| lacks_part(&tests[*at])),
         };
         let (mut known, mut due, mut reasons) =
             (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
@@ -453,7 +468,7 @@ impl Run<'_> {
         run.shards.fixed.extend(blame.halves);
         run.shards.put_back(&run.record.tests, &blame.left);
         let mean = time.div_f64(blame.ended.len().max(1) as f64);
-        let (mut ended, mut retried) = (Vec::new(), Vec::new());
+        let (mut ended, mut retried, mut parts) = (Vec::new(), Vec::new(), PartWriter::default());
         for (at, case) in blame.ended {
             let inputs = match end.sections.get(case.section) {
                 _ if case.verdict.is_none() => Err(Rerun::Unfinished),
@@ -465,8 +480,9 @@ impl Run<'_> {
             let output =
                 if verdict == Verdict::Failed { shortened(case.output) } else { String::new() };
             let time = case.time.map_or(mean, |own| own.min(time));
-            let Attempts { runs, failures, .. } =
-                *run.add(at, LastRun { verdict, time, output, member: member.cloned(), inputs });
+            let part = case.part.map(|part| parts.put(self.store, part)).transpose()?;
+            let last = LastRun { verdict, time, output, member: member.cloned(), part, inputs };
+            let Attempts { runs, failures, .. } = *run.add(at, last);
             ended.push((at, runs));
             retried.extend((failures == runs && runs <= self.options.retries).then_some(at));
         }

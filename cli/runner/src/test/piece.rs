@@ -1,7 +1,7 @@
 //! Suites that run in one piece: one command runs all their tests.
 //!
-//! A report that the runner writes itself (coverage, JUnit) describes one process. It covers the suite only if that
-//! process runs every test, so no verdict is reused. The exit status of the process then counts, as without mesh.
+//! A report that the runner writes itself (coverage, JUnit) describes one process. Unless it can be
+//! [merged](super::reports), it covers the suite only if that process runs every test, so no verdict is reused. The exit status of the process then counts, as without mesh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::{
 };
 
 /// Name of the test that stands for a failure outside of all tests, such as too little coverage.
-const OUTSIDE: &str = "(whole suite)";
+pub(super) const OUTSIDE: &str = "(whole suite)";
 
 /// Lowest exit status that shells and timeout(1) use for themselves.
 const TIMED_OUT: u8 = 124;
@@ -50,7 +50,7 @@ impl Piece {
         task.options.timeout =
             options.timeout.map(|each| each.saturating_mul(count).min(TIMEOUT_MAX));
         // Nobody needs to follow the system calls of a command whose verdicts are not remembered.
-        task.options.has_network |= run.record.one_piece.is_some();
+        task.options.has_network |= run.one_piece().is_some();
         task
     }
 }
@@ -61,7 +61,7 @@ impl Run<'_> {
         let run = &self.suites[suite];
         if let Some(piece) = &run.piece {
             // Reports are written here, and so are the verdicts that count after a failure.
-            let stays = run.record.one_piece.is_some() || piece.runs > 0;
+            let stays = run.one_piece().is_some() || piece.runs > 0;
             let way = if stays { Way::Here } else { Way::Anywhere };
             self.enqueue(Shard::new(suite, piece.positions.clone()), way);
         }
@@ -104,7 +104,7 @@ impl Run<'_> {
             self.start_piece(suite);
             return Ok(());
         }
-        let has_reports = run.record.one_piece.is_some();
+        let has_reports = run.one_piece().is_some();
         if has_reports {
             let text = run.suite.kind.summary(&output);
             let is_in_result = cases.last().is_some_and(|case| case.name == OUTSIDE);
@@ -134,6 +134,7 @@ impl Run<'_> {
                 time,
                 output: output.clone(),
                 member: member.clone(),
+                part: None,
                 inputs: inputs.clone(),
             };
             run.record.add(name.clone(), last);

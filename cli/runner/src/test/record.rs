@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use mesh_protocol::disclosure::{is_of_session, leads_to_service};
-use mesh_protocol::name::Digest;
+use mesh_protocol::name::{Digest, ValueName};
 use mesh_recorder::{InputChecker, Inputs, RecordOptions, RecordedCommand, Role, Unshared};
 use mesh_store::{BuildError, Store, files};
 use serde::de::DeserializeOwned;
@@ -41,6 +41,8 @@ pub(super) struct Record {
     pub(super) listing_time: Duration,
     /// Reason why one command has to run all tests, whatever is known about them.
     pub(super) one_piece: Option<String>,
+    /// That reason is a report which can also be [merged](super::reports).
+    pub(super) is_mergeable: bool,
     pub(super) runs: BTreeMap<String, LastRun>,
     /// Tests whose last runs this member may publish.
     pub(super) shared: BTreeSet<String>,
@@ -69,6 +71,9 @@ pub(super) struct LastRun {
     pub(super) output: String,
     /// Name of the other member that ran it.
     pub(super) member: Option<String>,
+    /// What its process has contributed to the [reports](super::reports) of the runner.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) part: Option<ValueName>,
     /// Inputs with which the verdict holds, or the reason why the test has to run again.
     pub(super) inputs: Result<Inputs, Rerun>,
 }

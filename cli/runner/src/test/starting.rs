@@ -135,7 +135,7 @@ impl SuiteRun {
     ) -> Task<Shard> {
         let mut command = RecordedCommand { words, ..self.suite.listing.clone() };
         // Nobody sees what a suite in one piece reads, and its verdicts are not shared.
-        if shard.has_withheld || self.record.one_piece.is_some() && !shard.tests.is_empty() {
+        if shard.has_withheld || self.one_piece().is_some() && !shard.tests.is_empty() {
             command.environment.extend(self.withheld.all.clone());
         }
         shard.task(command, options)

@@ -102,6 +102,7 @@ impl SharedSuite<'_> {
                         verdict: if found.is_skipped { Verdict::Skipped } else { Verdict::Passed },
                         time: found.time,
                         output: String::new(),
+                        part: None,
                         member: Some(found.member),
                         inputs: Ok(found.inputs),
                     };

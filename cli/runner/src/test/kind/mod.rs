@@ -11,6 +11,7 @@ mod pytest;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use mesh_events::Verdict;
@@ -72,6 +73,8 @@ pub(super) struct Case {
     pub(super) section: usize,
     /// It is no test of the list, but a file that could not be loaded.
     pub(super) is_outside: bool,
+    /// What its process contributes to the [reports](super::reports) of the runner.
+    pub(super) part: Option<Arc<str>>,
 }
 
 /// Output of a runner.
@@ -126,7 +129,17 @@ pub(super) trait Kind {
         None
     }
 
-    /// Returns that command. With `is_complete`, these tests are all that were listed.
+    /// Returns true if the only such reason is a report that [`Kind::merge`] can write.
+    fn is_mergeable(&self, _listing: &str) -> bool {
+        false
+    }
+
+    /// Returns the command that writes the reports for the [parts](super::reports) in a file.
+    fn merge(&self, _parts: &Path) -> Vec<OsString> {
+        self.list()
+    }
+
+    /// Returns the command that runs all tests in one piece. With `is_complete`, these tests are all that were listed.
     fn run_in_one_piece(
         &self,
         tests: &[&Test],
@@ -288,10 +301,14 @@ fn build_directory(is_named: bool) -> Result<Option<PathBuf>, BuildError> {
         return Ok(None);
     }
     let below = here.read_dir().map_err(BuildError::io(here))?.flatten();
-    let mut builds = below.map(|it| PathBuf::from(it.file_name())).filter(|it| it.join(ctest::TEST_FILE).exists());
+    let mut builds = below
+        .map(|it| PathBuf::from(it.file_name()))
+        .filter(|it| it.join(ctest::TEST_FILE).exists());
     match (builds.next(), builds.next()) {
-        (Some(one), Some(_)) => Err(BuildError::new(ErrorKind::Usage, "there are several build directories")
-            .hint(format!("name one: mesh test {}", one.display()))),
+        (Some(_), Some(_)) => {
+            Err(BuildError::new(ErrorKind::Usage, "there are several build directories")
+                .hint("name one: mesh test DIRECTORY"))
+        }
         (only, _) => Ok(only),
     }
 }

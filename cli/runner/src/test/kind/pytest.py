@@ -8,7 +8,7 @@ SEAT has the number of each lane among all that run at once, their maximum, the 
 which a lane leaves its other tests to further commands.
 
 With --one-piece=SECONDS in place of MARK, one ordinary session runs the tests, and all of them with a COUNT of 0.
-SECONDS is the time limit of each test, or 0.
+SECONDS is the time limit of each test, or 0. With --merge=FILE, it runs none, and writes the reports of the parts in FILE.
 """
 
 import atexit
@@ -54,7 +54,6 @@ QUIET_PLUGINS = {
 
 #: Options of pytest itself that concern the whole session.
 SESSION_OPTIONS = {
-    "xmlpath": "--junitxml asks for a report",
     "log_file": "--log-file asks for a report",
     "pastebin": "--pastebin asks for a report",
     "continue_on_collection_errors": "with --continue-on-collection-errors, only pytest knows all errors",
@@ -85,7 +84,10 @@ def emit(event, value):
 
 
 class Plugin:
-    ends_quickly = False
+    ends_quickly, part = False, None
+
+    def end(self):
+        pass
 
     def __init__(self, scratch):
         self.scratch = scratch
@@ -113,19 +115,27 @@ class Plugin:
             gc.set_threshold(*usual)
 
 
-def reasons_for_one_piece(session, has_workers):
+def report_of(options, has_junit):
+    """Returns the reason for a last session that merges the reports of the others, if there is one."""
+    if options.get("cov_source") and not options.get("no_cov"):
+        return "it measures coverage"
+    return "--junitxml asks for a report" if has_junit else options.get("durations") is not None and "--durations asks for a report"
+
+
+def reasons_for_one_piece(session, has_workers, has_junit):
     """Yields the reasons why only one session for all tests gives the reports and verdicts of pytest itself."""
     config = session.config
     options, manager = vars(config.option), config.pluginmanager
     yield from (reason for option, reason in SESSION_OPTIONS.items() if options.get(option))
     if manager.has_plugin("logging") and config.getini("log_file"):
         yield "log_file asks for a report"
-    if options.get("durations") is not None:
-        yield "--durations asks for a report"
     if options.get("lf") and options.get("last_failed_no_failures") == "none":
         yield "--last-failed-no-failures needs the cache of pytest"
-    if options.get("cov_source") and not options.get("no_cov") or os.environ.get("COVERAGE_PROCESS_START"):
+    cov = manager.getplugin("_cov")
+    if os.environ.get("COVERAGE_PROCESS_START") or cov and not hasattr(cov, "_should_report"):
         yield "it measures coverage"
+    if any({"record_xml_attribute", "record_testsuite_property"}.intersection(getattr(it, "fixturenames", ())) for it in session.items if has_junit):
+        yield "a test writes to the report of --junitxml"
     if any(mark.name in ("dependency", "depends") for item in session.items for mark in item.iter_markers()):
         yield "a test is skipped unless others have passed in its session"
     installed = [plugin for plugin, _ in manager.list_plugin_distinfo()]
@@ -135,8 +145,7 @@ def reasons_for_one_piece(session, has_workers):
             # An installed plugin cleans up in every session. For a report, it registers further hooks.
             is_cleanup = name == "unconfigure" and any(hook.plugin is it for it in installed)
             is_quiet = module in QUIET_PLUGINS and not any(map(options.get, QUIET_PLUGINS[module]))
-            is_off = module == "pytest_cov" and options.get("no_cov")
-            if not (module == "_pytest" or is_cleanup or is_quiet or is_off):
+            if not (module in ("_pytest", "pytest_cov") or is_cleanup or is_quiet):
                 owner = os.path.relpath(hook.plugin_name) if hook.plugin_name.endswith("conftest.py") else module
                 yield f"{owner} may report on all of them (pytest_{name})"
     for name in ("configure", "sessionstart", "configure_node") if has_workers else ():
@@ -238,8 +247,11 @@ class Lister(Plugin):
             print("hint: to find modules here, as `python3 -m pytest` does, add `-- -o pythonpath=.`", file=EVENTS)
 
     def pytest_collection_finish(self, session):
-        if reason := SESSION_OPTIONS["xmlpath"] if self.had_junit else next(reasons_for_one_piece(session, self.has_workers), None):
+        if reason := next(reasons_for_one_piece(session, self.has_workers, self.had_junit), None):
             emit("one_piece", reason)
+        elif reason := report_of(vars(session.config.option), self.had_junit):
+            emit("one_piece", reason)
+            emit("mergeable", None)
         shared = {owner for item in session.items for owner in fixture_owners(item)}
         # With these hooks, a conftest.py also affects the tests of other directories.
         hooks = (getattr(session.config.hook, f"pytest_{name}") for name in ("collection_modifyitems", "configure"))
@@ -315,6 +327,7 @@ class Reporter(Plugin):
         if self.has_workers:
             variables = {"WORKER": "workerid", "WORKER_COUNT": "workercount", "TESTRUNUID": "testrunuid"}
             os.environ.update({f"PYTEST_XDIST_{name}": str(self.worker[key]) for name, key in variables.items()})
+        self.part = Part(early_config.known_args_namespace, self.scratch)
         self.fork_for_files()
         if self.surroundings.packages:
             sys.meta_path.insert(0, self.surroundings)
@@ -324,6 +337,15 @@ class Reporter(Plugin):
         if self.surroundings.places:
             early_config.known_args_namespace.file_or_dir = self.surroundings.places
             early_config.pytest_load_initial_conftests(early_config)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_configure(self, config):
+        self.config = config
+        self.part.silence(config)
+
+    def end(self):
+        if self.part and self.part.is_wanted:
+            emit("part", self.part.take())
 
     def narrow_searches(self):
         """Keeps this file from depending on the others that pytest passes on the way to it."""
@@ -541,6 +563,7 @@ class Reporter(Plugin):
 
     def pytest_runtest_logfinish(self, nodeid):
         if nodeid in self.names:
+            self.part.add(self.config, nodeid, self.reports)
             return emit_end(self.reports)
         group = self.stand_ins[function_of(nodeid)]
         group[:] = [group[0] + self.reports, group[1] - 1]
@@ -680,11 +703,30 @@ class Observer:
         emit_end(self.reports.pop(nodeid, []))
 
 
+class Replayer:
+    def __init__(self, path):
+        self.path = path
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_cmdline_main(self, config):
+        if hasattr(config.option, "numprocesses"):
+            config.option.numprocesses = 0
+        yield
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtestloop(self, session):
+        # After an error of the collection, pytest itself ends the session.
+        if not session.testsfailed:
+            replay(session, self.path)
+            return True
+
+
 def run_pytest(arguments, plugin, *more):
     scratch, owner = tempfile.mkdtemp(prefix="mesh-pytest-"), os.getpid()
     try:
         plugin = plugin(scratch, *more)
         status = int(pytest.main([*arguments, "-q", "-o", f"cache_dir={scratch}/cache"], [plugin]))
+        plugin.end()
         if plugin.ends_quickly:
             end_quickly(status)
         return status
@@ -698,6 +740,8 @@ def main(mark, seat, count, *rest):
     sys.argv = [__file__, *arguments]
     if mark.startswith("--one-piece="):
         return int(pytest.main(list(arguments), [Observer(set(pairs[1::2]), float(mark.partition("=")[2]))]))
+    if mark.startswith("--merge="):
+        return int(pytest.main(list(arguments), [Replayer(mark.partition("=")[2])]))
     if search := getattr(importlib.metadata, "FastPath", None):
         children = search.children
         search.children = lambda self: announce(self.root or ".") or children(self)

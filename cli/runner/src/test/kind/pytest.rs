@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use mesh_recorder::{SECTION_MARK, VARIABLE_PROBE};
@@ -24,6 +24,7 @@ static DRIVER: LazyLock<String> = LazyLock::new(|| {
         include_str!("ties.py"),
         "''', {})\n",
         include_str!("pytest_start.py"),
+        include_str!("pytest_reports.py"),
         include_str!("pytest.py"),
     ];
     parts.concat()
@@ -44,6 +45,10 @@ enum Event {
     Test(Test),
     /// Reason why one process has to run all tests.
     OnePiece(String),
+    /// That reason is a report which can also be merged from parts.
+    Mergeable,
+    /// The part of the current file.
+    Part(String),
     /// Name of a file that could not be loaded, and the error.
     Broken(String, String),
     /// The output of the lane at this position follows.
@@ -123,6 +128,11 @@ impl Kind for Pytest {
             match (event_in(line), cases.last_mut().filter(|case| case.verdict.is_none())) {
                 (Some(Event::File), _) => section += 1,
                 (Some(Event::Again), _) => cases.retain(|case| case.section < section),
+                (Some(Event::Part(text)), _) => {
+                    let part = Arc::<str>::from(text);
+                    let own = cases.iter_mut().filter(|case| case.section == section);
+                    own.for_each(|case| case.part = Some(Arc::clone(&part)));
+                }
                 (Some(Event::Broken(name, output)), _) => {
                     let verdict = Some(Verdict::Failed);
                     cases.push(Case { name, verdict, output, is_outside: true, ..Case::default() });
@@ -146,6 +156,17 @@ impl Kind for Pytest {
         let mut events = listing.lines().filter_map(event_in);
         events
             .find_map(|event| if let Event::OnePiece(reason) = event { Some(reason) } else { None })
+    }
+
+    fn is_mergeable(&self, listing: &str) -> bool {
+        listing.lines().filter_map(event_in).any(|event| matches!(event, Event::Mergeable))
+    }
+
+    fn merge(&self, parts: &Path) -> Vec<OsString> {
+        let mut words = self.run(&[]);
+        words[MARK_AT] = "--merge=".into();
+        words[MARK_AT].push(parts);
+        words
     }
 
     fn run_in_one_piece(

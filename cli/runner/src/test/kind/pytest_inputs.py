@@ -78,5 +78,5 @@ def narrow_inputs() -> None:
 if sys.path[:1] == [""]:
     del sys.path[0]
 
-if not sys.argv[1].startswith("--one-piece="):
+if not sys.argv[1].startswith(("--one-piece=", "--merge=")):
     narrow_inputs()
