@@ -10,6 +10,7 @@ use std::cmp::Reverse;
 
 use mesh_recorder::RecordedCommand;
 
+use super::shards::{ARGUMENT_BYTES_MAX, bytes_of};
 use super::starting::{Shard, Way};
 use super::{Run, SUCCESS, TestError, output_of};
 use crate::{Finished, Need};
@@ -37,8 +38,12 @@ impl Run<'_> {
         };
         let files =
             shards.chunk_by(|one, next| file_of(one).is_some_and(|it| file_of(next) == Some(it)));
-        let mut groups =
-            Vec::from_iter(files.flat_map(|it| it.chunks(slots.fewest.min(LANES_MAX))));
+                let bytes = |shard: &Shard| {
+            self.suites[shard.suite].tests(&shard.tests).into_iter().map(bytes_of).sum::<usize>()
+        };
+        let fitting = ARGUMENT_BYTES_MAX / shards.iter().map(bytes).max().unwrap_or(0).max(1);
+        let count = slots.fewest.min(LANES_MAX).min(fitting.max(1));
+        let mut groups = Vec::from_iter(files.flat_map(|it| it.chunks(count)));
         // The narrow ones fit into the slots that the wide ones leave.
         groups.sort_by_key(|lanes| Reverse(lanes.len()));
         groups.into_iter().for_each(|lanes| self.start_together(lanes));

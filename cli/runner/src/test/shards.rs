@@ -31,6 +31,15 @@ const UNKNOWN: Duration = Duration::from_millis(100);
 /// Maximum size of the names in a shard. They may be one argument, of which Linux allows 128 KiB.
 const NAME_BYTES_MAX: usize = 64 * 1024;
 
+/// The same for tests in files, whose names are arguments of their own. Linux allows 2 MiB for all. Each further shard of a
+/// file would collect all its tests again.
+pub(super) const ARGUMENT_BYTES_MAX: usize = 1024 * 1024;
+
+/// Returns the space that a test takes among the arguments, with two pointers and the ends of two words.
+pub(super) fn bytes_of(test: &Test) -> usize {
+    test.name.len() + if test.file.is_some() { 19 } else { 1 }
+}
+
 /// Tests that only run together, by their positions in the suite.
 struct Unit {
     tests: Vec<usize>,
@@ -39,6 +48,7 @@ struct Unit {
     /// Number of their file.
     file: Option<usize>,
     name_bytes: usize,
+    file_bytes: usize,
 }
 
 /// Number and total duration of some tests that have run.
@@ -116,8 +126,9 @@ impl Shards {
         Unit {
             tests: positions.to_vec(),
             time: None,
+            file_bytes: name.as_ref().map_or(0, String::len),
             file: name.map(|name| *self.files.entry(name).or_insert(next)),
-            name_bytes: positions.iter().map(|at| tests[*at].name.len() + 1).sum(),
+            name_bytes: positions.iter().map(|at| bytes_of(&tests[*at])).sum(),
         }
     }
 
@@ -201,14 +212,17 @@ impl Shards {
         let running: Duration = self.running.values().map(|end| end.saturating_sub(now)).sum();
         let share = (self.time_left() + running).div_f64(width as f64);
         let wanted = (share / 2).min(LONG).max(start * STARTS).min(share.max(start * 2));
-        let (mut tests, mut bytes, mut blind) = (Vec::new(), 0, 0);
+        let (mut tests, mut bytes, mut blind, mut last) = (Vec::new(), 0, 0, None);
         let (mut time, mut known_time) = (Duration::ZERO, Duration::ZERO);
         // The last unit may exceed the time. A remainder would need another wave of shards.
         while let Some(unit) = self.units.front() {
             let known = self.known(unit);
             bytes += unit.name_bytes;
+            // The first test of a file also describes the file.
+            bytes += if unit.file == std::mem::replace(&mut last, unit.file) { 0 } else { unit.file_bytes };
             let is_full = known.is_none() && blind >= self.new_count.div_ceil(width).max(1);
-            if !tests.is_empty() && (is_full || time >= wanted || bytes > NAME_BYTES_MAX) {
+            let bytes_max = if unit.file.is_some() { ARGUMENT_BYTES_MAX } else { NAME_BYTES_MAX };
+            if !tests.is_empty() && (is_full || time >= wanted || bytes > bytes_max) {
                 break;
             }
             blind += if known.is_none() { unit.tests.len() } else { 0 };
