@@ -273,6 +273,25 @@ fn pytest_has_the_same_verdicts_on_another_member() {
 }
 
 #[test]
+fn a_test_that_cannot_be_reused_is_watched_again_only_after_a_change() {
+    let says =
+        "print(open('/proc/self/status').read().count('Seccomp:\\t2'), file=open('../seen', 'a'))";
+    let text = format!("def test():\n open('/proc/uptime').read()\n {says}\n");
+    let Some(project) = pytest_with(&[("own/test_a.py", &text)]) else { return };
+    let mesh = MeshHome::new();
+    project.edit(
+        "python3 -c \"print(open('/proc/self/status').read().count('Seccomp:\\t2'))\" > plain",
+    );
+    for edit in [":", ":", ":", "echo '# more' >> own/test_a.py"] {
+        project.edit(edit);
+        assert_eq!(test(&project, &mesh, "-C own pytest").ran().len(), 1);
+    }
+    project.edit("test \"$(cat seen)\" = \"$(echo 1; cat plain plain; echo 1)\"");
+    project.edit("echo 'def test(): pass' > own/test_a.py");
+    assert_eq!([(); 2].map(|()| test(&project, &mesh, "-C own pytest").ran().len()), [1, 0]);
+}
+
+#[test]
 fn flaky_tests_are_named_and_not_remembered() {
     let (project, mesh) = (Project::own("suites"), MeshHome::new());
     let flaky = "rm mark || ! touch mark";

@@ -23,6 +23,7 @@ impl Run<'_> {
     pub(super) fn start_in_lanes(&mut self) -> bool {
         // One test that hangs would use up the time of all lanes.
         let has_lanes = self.options.timeout.is_none()
+            && self.suites.iter().all(|run| run.unwatched.is_empty())
             && self.suites.iter().all(|run| run.suite.kind.lanes().is_some());
         let Some(slots) = self.pool.wide_room().filter(|_| has_lanes) else { return false };
         let (width, mut shards) = (self.pool.width(), Vec::new());
@@ -38,7 +39,7 @@ impl Run<'_> {
         };
         let files =
             shards.chunk_by(|one, next| file_of(one).is_some_and(|it| file_of(next) == Some(it)));
-                let bytes = |shard: &Shard| {
+        let bytes = |shard: &Shard| {
             self.suites[shard.suite].tests(&shard.tests).into_iter().map(bytes_of).sum::<usize>()
         };
         let fitting = ARGUMENT_BYTES_MAX / shards.iter().map(bytes).max().unwrap_or(0).max(1);

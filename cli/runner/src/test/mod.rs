@@ -77,6 +77,8 @@ struct SuiteRun {
     /// Tests that have run and will run again, by position.
     attempts: BTreeMap<usize, Attempts>,
     withheld: WithheldVariables,
+    /// Tests that run again although nothing has changed, and for which watching would only take time.
+    unwatched: BTreeSet<usize>,
 }
 
 /// Runs of one test in this call.
@@ -139,6 +141,7 @@ pub async fn execute(
             piece: None,
             attempts,
             withheld,
+            unwatched: BTreeSet::new(),
         })
     });
     let suites = suites.collect::<Result<_, BuildError>>()?;
@@ -359,6 +362,22 @@ impl Run<'_> {
                 None => known.extend(unit),
             }
         }
+        // These run here in the end, and cannot be reused.
+        let is_bound = |at: &&usize| {
+            let last = record.runs.get(&tests[**at].name);
+            let is_red = tests[**at].file.as_ref().is_some_and(|it| failed_files.contains(it));
+            is_red || last.is_some_and(|it| it.has_lasting_reason || it.verdict == Verdict::Failed)
+        };
+        if !options.no_memo && options.repeat.is_none() && matches!(stage, Stage::Whole) {
+            let vain = due.iter().filter(is_bound).filter(|at| {
+                let test = &tests[**at];
+                record.is_watched_in_vain(test, checker) && misses_variable(test).is_none()
+            });
+            run.unwatched = vain.copied().collect();
+            if !due.is_empty() && run.unwatched.len() == due.len() {
+                run.limit = Some(run.limit.unwrap_or(self.jobs).min(self.jobs.max(1)).max(1));
+            }
+        }
         for (reason, tests) in reasons {
             self.events.emit(Event::TestsDue { suite: run.suite.name.clone(), reason, tests })?;
         }
@@ -465,23 +484,37 @@ impl Run<'_> {
             self.enqueue(Shard::new(suite, doubted), Way::Here);
         }
         let run = &mut self.suites[suite];
+        blame.ended.iter().for_each(|(at, _)| _ = run.unwatched.remove(at));
         run.shards.fixed.extend(blame.halves);
         run.shards.put_back(&run.record.tests, &blame.left);
         let mean = time.div_f64(blame.ended.len().max(1) as f64);
         let (mut ended, mut retried, mut parts) = (Vec::new(), Vec::new(), PartWriter::default());
         for (at, case) in blame.ended {
+            let before = run.record.runs.get(&run.record.tests[at].name);
+            let same = before.filter(|it| shard.repeats && Some(it.verdict) == case.verdict);
             let inputs = match end.sections.get(case.section) {
                 _ if case.verdict.is_none() => Err(Rerun::Unfinished),
+                _ if let Some(same) = same => same.inputs.clone(),
                 _ if shard.has_withheld => Err(Rerun::Withheld),
                 Some(inputs) => inputs.clone().map_err(Rerun::Uncacheable),
                 None => Err(Rerun::without_section(end)),
             };
+            let has_lasting_reason = same.is_some_and(|it| it.has_lasting_reason)
+                || inputs.as_ref().is_err_and(Rerun::is_lasting);
             let verdict = case.verdict.unwrap_or(Verdict::Failed);
             let output =
                 if verdict == Verdict::Failed { shortened(case.output) } else { String::new() };
             let time = case.time.map_or(mean, |own| own.min(time));
             let part = case.part.map(|part| parts.put(self.store, part)).transpose()?;
-            let last = LastRun { verdict, time, output, member: member.cloned(), part, inputs };
+            let last = LastRun {
+                verdict,
+                time,
+                output,
+                member: member.cloned(),
+                part,
+                inputs,
+                has_lasting_reason,
+            };
             let Attempts { runs, failures, .. } = *run.add(at, last);
             ended.push((at, runs));
             retried.extend((failures == runs && runs <= self.options.retries).then_some(at));

@@ -135,6 +135,7 @@ impl Run<'_> {
                 output: output.clone(),
                 member: member.clone(),
                 part: None,
+                has_lasting_reason: false,
                 inputs: inputs.clone(),
             };
             run.record.add(name.clone(), last);

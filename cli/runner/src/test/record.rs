@@ -76,6 +76,9 @@ pub(super) struct LastRun {
     pub(super) part: Option<ValueName>,
     /// Inputs with which the verdict holds, or the reason why the test has to run again.
     pub(super) inputs: Result<Inputs, Rerun>,
+    /// That reason [lasts](Rerun::is_lasting). Its stored text does not tell.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_lasting_reason: bool,
 }
 
 impl Record {
@@ -128,6 +131,8 @@ impl Record {
         let same = tests.iter().filter(|test| old.contains(&(&test.name, &test.file)));
         let same = BTreeSet::from_iter(same.map(|test| &test.name));
         self.runs.retain(|name, _| same.contains(name));
+        // The tests may have changed.
+        self.runs.values_mut().for_each(|run| run.has_lasting_reason = false);
         self.tests = tests;
     }
 
@@ -151,6 +156,14 @@ impl Record {
                 checker.changed(inputs).map(|input| Reason::Changed(input.to_string()))
             }
         }
+    }
+
+    /// Returns true if watching a test of an unchanged list would only show what its last run has shown.
+    pub(super) fn is_watched_in_vain(&self, test: &Test, checker: &mut InputChecker) -> bool {
+        self.runs.get(&test.name).is_some_and(|run| match &run.inputs {
+            Ok(inputs) => checker.changed(inputs).is_none(),
+            Err(_) => run.has_lasting_reason,
+        })
     }
 
     /// Returns the files of those tests at these positions whose last run failed.

@@ -42,6 +42,26 @@ impl Rerun {
     pub(super) fn without_section(end: &RecordedEnd) -> Self {
         end.uncacheable.clone().map_or(Self::UnknownInputs, Self::Uncacheable)
     }
+
+    /// Returns true if the same test will have this reason again, which also keeps it on this machine.
+    pub(super) fn is_lasting(&self) -> bool {
+        use Uncacheable::*;
+        matches!(
+            self,
+            Self::Uncacheable(
+                Connection
+                    | ConnectionTo(_)
+                    | Lock
+                    | Namespace
+                    | UnmodelledCall(_)
+                    | AffectedProcess
+                    | InspectedProcess
+                    | VolatileLookup(_)
+                    | VolatileRead(_)
+                    | VolatileChange(_)
+            )
+        )
+    }
 }
 
 impl Display for Rerun {

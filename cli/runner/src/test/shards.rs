@@ -219,7 +219,11 @@ impl Shards {
             let known = self.known(unit);
             bytes += unit.name_bytes;
             // The first test of a file also describes the file.
-            bytes += if unit.file == std::mem::replace(&mut last, unit.file) { 0 } else { unit.file_bytes };
+            bytes += if unit.file == std::mem::replace(&mut last, unit.file) {
+                0
+            } else {
+                unit.file_bytes
+            };
             let is_full = known.is_none() && blind >= self.new_count.div_ceil(width).max(1);
             let bytes_max = if unit.file.is_some() { ARGUMENT_BYTES_MAX } else { NAME_BYTES_MAX };
             if !tests.is_empty() && (is_full || time >= wanted || bytes > bytes_max) {

@@ -25,6 +25,8 @@ pub(super) struct Shard {
     pub(super) is_submitted: bool,
     /// True if it gets the variables that the project withholds, because it reads one. It then runs here.
     pub(super) has_withheld: bool,
+    /// True if it is not watched, because its tests have the inputs of their last runs unless their verdicts change.
+    pub(super) repeats: bool,
 }
 
 /// Way in which a shard runs.
@@ -62,7 +64,9 @@ impl Run<'_> {
     pub(super) fn waiting_for(&self, shard: Shard, way: Way) -> Waiting {
         let run = &self.suites[shard.suite];
         let demand = Demand::of(&run.with_needs(&shard.tests), run.limit, self.jobs);
-        Waiting(shard, demand, way)
+        let repeats =
+            run.piece.is_none() && shard.tests.iter().all(|at| run.unwatched.contains(at));
+        Waiting(Shard { repeats, ..shard }, demand, if repeats { Way::Unwatched } else { way })
     }
 
     /// Starts the shards that may start. With `makes_more`, makes further ones while the runner has room.

@@ -103,6 +103,7 @@ impl SharedSuite<'_> {
                         time: found.time,
                         output: String::new(),
                         part: None,
+                        has_lasting_reason: false,
                         member: Some(found.member),
                         inputs: Ok(found.inputs),
                     };
