@@ -46,8 +46,7 @@ pub(super) fn prepare(
     if let Some(name) = used.find(is_withheld) {
         stderr::write_line(format_args!("mesh: the command gets no {name}: {FIXED_ENVIRONMENT}"));
     }
-    let named = environment.keys().filter(|name| rule.is_named(name));
-    command.named_variables = named.map(|name| name.to_string_lossy().into_owned()).collect();
+    command.note_named_variables(rule);
     command.repeatable = repeatable_tools()?;
     Ok(())
 }

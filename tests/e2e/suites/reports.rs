@@ -37,7 +37,8 @@ fn doctests_and_examples_count_as_under_cargo() {
 
 #[test]
 fn doctests_run_on_another_member_and_fail_only_here() {
-    let library = "/// ```\n/// assert_eq!(p::f(), 1);\n/// ```\npub fn f() -> u8 { 1 }\n";
+    // The warning makes the compiler look for a terminal.
+    let library = "/// ```\n/// #![warn(unused)]\n/// let x = 1; assert_eq!(p::f(), 1);\n/// ```\npub fn f() -> u8 { 1 }\n";
     let manifest = "[workspace]\n[package]\nname = 'p'\nedition = '2021'\n[lib]\ntest = false\n";
     let project = Project::made([("Cargo.toml", manifest), ("src/lib.rs", library)]);
     let (members, name) = (TestMesh::on_loopback(2), ["src/lib.rs - f (line 1)"]);

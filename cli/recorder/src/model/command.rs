@@ -42,6 +42,12 @@ pub struct RecordedCommand {
 }
 
 impl RecordedCommand {
+    /// Notes which of its variables the user has named.
+    pub fn note_named_variables(&mut self, rule: &disclosure::Rule) {
+        let named = self.environment.keys().filter(|name| rule.is_named(name));
+        self.named_variables = named.map(|name| name.to_string_lossy().into_owned()).collect();
+    }
+
     /// Returns a command with the environment of this process.
     pub fn new(words: Vec<OsString>, directory: PathBuf) -> Self {
         let environment = std::env::vars_os().collect();

@@ -280,6 +280,14 @@ impl<S: Supply> Trace<S> {
             Effect::None => return self.nondeterminism.open_device(pid, &place),
             // bash only looks whether it has a terminal.
             Effect::Volatile if place == Path::new(TERMINAL) && has(libc::O_NONBLOCK) => return,
+            // The compiler of a doctest asks for its width before it prints a message.
+            Effect::Volatile
+                if self.is_test
+                    && place == Path::new(TERMINAL)
+                    && program_of(pid).is_some_and(|it| ["rustc", "rustdoc"].contains(&&*it)) =>
+            {
+                return;
+            }
             Effect::Volatile => {
                 return self.files.forbid_reuse(Uncacheable::VolatileRead(place));
             }

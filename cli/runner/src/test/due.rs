@@ -1,0 +1,111 @@
+//! Decides which tests of a suite have to run, and why.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh_events::Event;
+use mesh_recorder::InputChecker;
+
+use super::kind::{Test, Verdict};
+use super::piece::Piece;
+use super::rerun::Rerun;
+use super::shards::{self, Shards};
+use super::{Reason, Run, TestError};
+use crate::Stage;
+
+impl Run<'_> {
+    /// Reports the tests whose verdicts are known, and queues the others.
+    pub(super) fn queue(
+        &mut self,
+        suite: usize,
+        positions: &[usize],
+        checker: &mut InputChecker,
+        stage: &Stage,
+    ) -> Result<(), TestError> {
+        let is_complete = self.selects_all();
+        let (options, run) = (self.options, &mut self.suites[suite]);
+        let (record, tests, merges) = (&run.record, &run.record.tests, run.merges);
+        let mut misses_variable = |test: &Test| {
+            let inputs = record.runs.get(&test.name)?.inputs.as_ref().ok()?;
+            run.withheld
+                .are_missed(self.store, inputs)
+                .then(|| Reason::Doubt(Rerun::Withheld.to_string()))
+        };
+        // A test that is not part of a job has had its run when the job was submitted.
+        let submitted = match stage {
+            Stage::Resume(commands, _) => Some(BTreeSet::from_iter(
+                commands.iter().flat_map(|it| &it.items).filter_map(|it| it.to_str()),
+            )),
+            _ => None,
+        };
+        let is_remembered = |test: &Test| {
+            options.remember_failures
+                || submitted.as_ref().is_some_and(|all| !all.contains(&*test.name))
+        };
+        // Alone, a test might pass only because another one has not changed the state of their module.
+        let failed_files = record.files_with_failures(positions);
+        let beside_failure = |test: &Test| {
+            (!is_remembered(test) && failed_files.contains(test.file.as_ref()?))
+                .then_some(Reason::BesideFailure)
+        };
+        let lacks_part = |test: &Test| {
+            let is_lost = merges && !record.runs.get(&test.name)?.has_part(self.store);
+            is_lost.then(|| Reason::Doubt("its part of the reports is not known".to_owned()))
+        };
+        let mut reason = |at: &usize| match options.no_memo || options.repeat.is_some() {
+            true => Some(Reason::Asked),
+            false => record
+                .reason_to_run(&tests[*at], is_remembered(&tests[*at]), checker)
+                .or_else(|| beside_failure(&tests[*at]))
+                .or_else(|| misses_variable(&tests[*at]))
+                .or_else(|| lacks_part(&tests[*at])),
+        };
+        let (mut known, mut due, mut reasons) =
+            (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for unit in shards::units(tests, positions) {
+            match unit.iter().find_map(&mut reason) {
+                Some(reason) => {
+                    due.extend(unit);
+                    reasons
+                        .entry(reason)
+                        .or_default()
+                        .extend(unit.iter().map(|at| tests[*at].name.clone()));
+                }
+                None => known.extend(unit),
+            }
+        }
+        // These run here in the end, and cannot be reused.
+        let is_bound = |at: &&usize| {
+            let last = record.runs.get(&tests[**at].name);
+            let is_red = tests[**at].file.as_ref().is_some_and(|it| failed_files.contains(it));
+            is_red || last.is_some_and(|it| it.has_lasting_reason || it.verdict == Verdict::Failed)
+        };
+        if !options.no_memo && options.repeat.is_none() && matches!(stage, Stage::Whole) {
+            let vain = due.iter().filter(is_bound).filter(|at| {
+                let test = &tests[**at];
+                record.is_watched_in_vain(test, checker) && misses_variable(test).is_none()
+            });
+            run.unwatched = vain.copied().collect();
+            if !due.is_empty() && run.unwatched.len() == due.len() {
+                run.limit = Some(run.limit.unwrap_or(self.jobs).min(self.jobs.max(1)).max(1));
+            }
+        }
+        for (reason, tests) in reasons {
+            self.events.emit(Event::TestsDue { suite: run.suite.name.clone(), reason, tests })?;
+        }
+        // Other members need what these tests used last time.
+        let earlier = due
+            .iter()
+            .filter_map(|at: &usize| record.runs.get(&tests[*at].name)?.inputs.clone().ok());
+        for inputs in earlier.collect::<BTreeSet<_>>() {
+            self.pool.expect(|| inputs.footprint(self.store));
+        }
+        if !run.suite.kind.is_divisible() && !due.is_empty() {
+            run.piece = Some(Piece::new(std::mem::take(&mut due), is_complete));
+        }
+        let start =
+            run.suite.kind.runs_several().then(|| shards::start_of(tests, record.listing_time));
+        run.shards =
+            Shards::new(tests, &due, start, |test| Some(record.runs.get(&test.name)?.time));
+        known.into_iter().try_for_each(|at| self.conclude(suite, at))
+    }
+}
