@@ -82,7 +82,9 @@ class Chance:
         #: States at the start of the call, of the generators that it has not seeded.
         self.states: dict[int, Any] = {}
         self.hooks = {"random": self._on_random, "numpy.random": self._on_numpy, "ssl": self._on_ssl}
-        self.hooks["datetime"] = self._on_datetime
+        self.hooks.update(datetime=self._on_datetime, uuid=self._on_uuid)
+        #: The code of the user has a word for which NumPy's machine code reads the clock.
+        self.has_date_word = False
         for name in ("urandom", "getrandom"):
             # Python may have been built without `getrandom`.
             if hasattr(posix, name):
@@ -141,6 +143,15 @@ class Chance:
 
     def _on_ssl(self, ssl: Any) -> None:
         ssl.RAND_bytes = sys.modules["_ssl"].RAND_bytes = self._drawing(ssl.RAND_bytes)  # type: ignore[attr-defined]
+
+    def _on_uuid(self, uuid: Any) -> None:
+        # Machine code makes those of version 1, from the clock.
+        if getattr(uuid, "_generate_time_safe", None):
+            uuid._generate_time_safe = self._drawing(uuid._generate_time_safe)
+
+    def _read(self, code: Any) -> None:
+        if hasattr(code, "co_consts") and not _is_installed(code.co_filename):
+            self.has_date_word = self.has_date_word or _has_date_word(code)
 
     def _on_datetime(self, datetime: Any) -> None:
         import gc
@@ -210,6 +221,8 @@ class Chance:
         """Handles an audit event."""
         if event == "open" and str(arguments[0]) in map(str, DEVICES):
             self._draw()
+        elif event == "exec":
+            self._read(arguments[0])
         elif event in ESCAPES:
             self._doubt()
         elif event in STARTS and self._counts():
@@ -227,6 +240,9 @@ class Chance:
                 kinds[kind] = _of_numpy
             elif "numpy.random" in modules and issubclass(kind, modules["numpy.random"].SeedSequence):
                 kinds[kind] = _of_sequence
+        for item in objects if "numpy" in modules else ():
+            if type(item) is type(_named):
+                self._read(item.__code__)
         for item in objects if kinds else ():
             if type(item) in kinds and id(item) not in self.implicit:
                 self.shared[id(item)] = kinds[type(item)](item)
@@ -250,7 +266,15 @@ class Chance:
             return "shared"
         if advanced or self.is_drawn:
             return "drawn"
-        return "clock" if self.has_date else "unknown" if self.is_in_doubt or has_unwatched_code() else ""
+        has_date = self.has_date or self.has_date_word and "numpy" in sys.modules
+        return "clock" if has_date else "unknown" if self.is_in_doubt or has_unwatched_code() else ""
+
+
+def _has_date_word(item: Any) -> bool:
+    """Returns true for `now` and `today` among the constants of some code."""
+    if isinstance(item, str):
+        return len(item) < 6 and item.lower() in ("now", "today")
+    return any(map(_has_date_word, item if type(item) is tuple else getattr(item, "co_consts", ())))
 
 
 def has_unwatched_code() -> bool:

@@ -51,6 +51,17 @@ def test_trials_differ_within_and_between_maps(function):
     assert len({*first, *second}) == 6
 
 
+def test_the_clock_of_machine_code_is_not_repeated():
+    def now(_):
+        import numpy
+
+        return numpy.datetime64("now"), stamp()
+
+    for function in now, lambda _: uuid.uuid1():
+        first, second = twice(function)
+        assert first != second and first != list(mesh.map(function, [1] * 3)) != second
+
+
 def test_a_generator_outside_of_the_calls_gets_new_seeds():
     with pytest.warns(match="new seed for each call"):
         first, second = twice(lambda _: SHARED.random())

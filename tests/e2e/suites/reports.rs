@@ -168,6 +168,7 @@ fn the_reports_of_pytest_and_its_plugins_have_all_tests() {
     let junit = [("PYTEST_ADDOPTS", "--junitxml=own.xml")];
     test_with(&project, &mesh, "-C own pytest", &junit).0.ok();
     assert_eq!(read(&project, "own/own.xml").matches("<testcase ").count(), 2);
+    assert_eq!(test_with(&project, &mesh, "-C own pytest", &junit).ran(), [""; 0]);
 
     project.edit("echo 'import absent' > own/test_c.py");
     let broken = test_with(&project, &mesh, "-C own -f nothing pytest", &junit);

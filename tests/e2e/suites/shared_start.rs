@@ -32,6 +32,15 @@ fn files_import_their_package_once_and_after_their_conftest() {
 }
 
 #[test]
+fn each_file_finds_the_seed_and_the_streams_of_the_start() {
+    let conftest = [("conftest.py", "import random\nrandom.seed(42)\n")];
+    let more = "import random, sys\nOUT = sys.stdout\n\
+                def check(): assert OUT is sys.stdout and random.getstate() == random.Random(42).getstate()";
+    let Some(project) = project(more, &conftest) else { return };
+    assert_eq!(imports(&project), 1);
+}
+
+#[test]
 fn a_file_that_prepares_its_import_starts_alone() {
     let text = "import os\nos.environ['SET'] = '1'\nimport pkg\ndef test(): assert pkg.SET\n";
     let Some(project) = project("SET = os.getenv('SET')", &[("test_0.py", text)]) else { return };
@@ -43,6 +52,7 @@ fn a_start_that_leaves_a_thread_or_a_directory_is_not_shared() {
     for more in [
         "import threading\nthread = threading.Thread(target=time.sleep, args=[600], daemon=True)\n\
          thread.start()\ndef check(): assert thread.is_alive()",
+        "PID = os.getpid()\ndef check(): assert PID == os.getpid()",
         "import tempfile\nplace = tempfile.TemporaryDirectory()\ndef check(): os.listdir(place.name)",
     ] {
         let Some(project) = project(more, &[]) else { return };

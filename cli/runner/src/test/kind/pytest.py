@@ -22,6 +22,7 @@ import json
 import marshal
 import os
 import pathlib
+import random
 import shutil
 import signal
 import sys
@@ -194,6 +195,7 @@ class Lister(Plugin):
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_load_initial_conftests(self, early_config):
         self.has_workers = has_workers(early_config, early_config.known_args_namespace)
+        self.unused = Part(early_config.known_args_namespace, self.scratch)
         yield
 
     def pytest_collectstart(self, collector):
@@ -231,7 +233,9 @@ class Lister(Plugin):
     @pytest.hookimpl(tryfirst=True, specname="pytest_configure")
     def pytest_configure_first(self, config):
         # This session would write a report without tests and without failures.
-        self.had_junit, config.option.xmlpath = bool(getattr(config.option, "xmlpath", None)), None
+        self.options = dict(vars(config.option))
+        self.had_junit = bool(self.options.get("xmlpath"))
+        self.unused.silence(config)
 
     @pytest.hookimpl(trylast=True)
     def pytest_configure(self, config):
@@ -241,6 +245,12 @@ class Lister(Plugin):
         if options.get("setuponly") or options.get("setupplan"):
             raise pytest.UsageError("--setup-only and --setup-plan run no tests: use them with pytest itself")
 
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_ignore_collect(self, collection_path):
+        # Each run replaces its reports. A look at one would make the next run list the tests again.
+        is_of_coverage = collection_path.name in (".coverage", "coverage.json", "coverage.lcov", "coverage.xml")
+        return is_of_coverage or self.had_junit and str(collection_path) == os.path.abspath(self.options["xmlpath"]) or None
+
     def pytest_collectreport(self, report):
         name = report.longreprtext.partition("No module named '")[2].partition("'")[0]
         if name and (os.path.isdir(name) or os.path.exists(f"{name}.py")):
@@ -249,7 +259,7 @@ class Lister(Plugin):
     def pytest_collection_finish(self, session):
         if reason := next(reasons_for_one_piece(session, self.has_workers, self.had_junit), None):
             emit("one_piece", reason)
-        elif reason := report_of(vars(session.config.option), self.had_junit):
+        elif reason := report_of(self.options, self.had_junit):
             emit("one_piece", reason)
             emit("mergeable", None)
         shared = {owner for item in session.items for owner in fixture_owners(item)}
@@ -408,7 +418,7 @@ class Reporter(Plugin):
         self.began, status, files, sharing = self.clock().elapsed, 0, list(self.files), files_for_one_start(self.files)
         if sharing:
             if not (child := os.fork()):
-                self.sharing, self.effects = sharing, StartEffects()
+                self.sharing, self.effects = sharing, StartEffects(self.scratch)
                 return self.choose(sharing[0])
             status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
             is_shared = os.path.exists(f"{self.scratch}/shared")
@@ -448,15 +458,25 @@ class Reporter(Plugin):
 
     def share_start(self, config):
         """Loads what the files have in common, and returns in a process for each. If that is unsafe, this one runs the first."""
+        # Modules keep the streams that they find.
+        capture = config.pluginmanager.getplugin("capturemanager")
+        if capture:
+            capture.resume_global_capture()
         is_loaded = not self.effects.has_any and self.load_common(config)
+        if capture:
+            capture.suspend_global_capture()
+            capture.read_global_capture()
         if not (self.effects.end() and is_loaded):
             return self.begin_file()
         # Another command would need this time again.
         self.patience = max(self.patience, STARTS * (self.clock().elapsed - self.began))
         pathlib.Path(f"{self.scratch}/shared").write_text(str(self.patience))
         gc.freeze()
+        state = random.getstate()
         if (status := self.fork_for_each(self.sharing)) is not None:
             end_with(status)
+        # Python seeds it in each copy, and a conftest.py may have chosen the seed.
+        random.setstate(state)
         # The last file shows whether the modules can be destroyed, as the end of a plain session does.
         self.ends_quickly = self.file != parts_of(self.sharing[-1])[0]
 
@@ -740,14 +760,16 @@ def main(mark, seat, count, *rest):
     sys.argv = [__file__, *arguments]
     if mark.startswith("--one-piece="):
         return int(pytest.main(list(arguments), [Observer(set(pairs[1::2]), float(mark.partition("=")[2]))]))
+    # Where no test runs, rewriting the assertions takes most of the time, and is only of use if the result is kept.
+    plain = ["--assert=plain"] * sys.dont_write_bytecode
     if mark.startswith("--merge="):
-        return int(pytest.main(list(arguments), [Replayer(mark.partition("=")[2])]))
+        return int(pytest.main([*arguments, *plain], [Replayer(mark.partition("=")[2])]))
     if search := getattr(importlib.metadata, "FastPath", None):
         children = search.children
         search.children = lambda self: announce(self.root or ".") or children(self)
+    # Its check of the path would make the report an input.
+    importlib.import_module("_pytest.junitxml").filename_arg = lambda path, optname: path
     if not pairs:
-        # Rewriting the assertions takes most of the time, and is only of use if the result is kept.
-        plain = ["--assert=plain"] * sys.dont_write_bytecode
         status = run_pytest([*arguments, "--collect-only", "-qq", *plain], Lister)
         return 0 if status == pytest.ExitCode.NO_TESTS_COLLECTED else status
     # The listing has compiled the modules.

@@ -31,7 +31,10 @@ class Part:
         """Keeps the plugins of this session from writing reports, and from judging its coverage."""
         config.option.xmlpath = config.option.durations = None
         if self.coverage:
-            config.pluginmanager.getplugin("_cov")._should_report = bool
+            plugin = config.pluginmanager.getplugin("_cov")
+            plugin._should_report = bool
+            # The last session looks for sources that never ran. Here, that would make their directories inputs.
+            plugin.cov_controller.cov._post_save_work = bool
 
     def add(self, config: "Any", name: str, reports: "list[Any]") -> None:
         if self.is_wanted:
@@ -48,7 +51,7 @@ class Part:
 
 
 def replay(session: "Any", path: str) -> None:
-    """Passes the parts in a file to the plugins. It has the name, the number of the part and the failure of each test."""
+    """Passes the parts in a file to the plugins. It has the name, the part and the failure of each test."""
     with open(path, "rb") as file:
         packed, tests = json.load(file)
     config, parts = session.config, [json.loads(zlib.decompress(base64.b64decode(it))) for it in packed]

@@ -86,12 +86,19 @@ def common_imports(files: "list[dict[str, bool]]") -> "list[str]":
 class StartEffects:
     """Notices whether plugins and modules leave something that copies of this process cannot share."""
 
-    def __init__(self) -> None:
-        self.is_watching, self.has_any = True, False
+    def __init__(self, scratch: str) -> None:
+        self.scratch, self.is_watching, self.has_any = scratch, True, False
         sys.addaudithook(self.on_event)
+        self.getpid, os.getpid = os.getpid, self.watched_getpid
+
+    def watched_getpid(self) -> int:
+        # Libraries ask in order to notice copies. The project may take it for the id of its tests.
+        self.has_any |= "/lib/python" not in (file := sys._getframe(1).f_code.co_filename) and file[:1] != "<"
+        return self.getpid()
 
     def on_event(self, event: str, arguments: "tuple[object, ...]") -> None:
-        if not self.is_watching:
+        # coverage.py makes sure that the directory of its data exists.
+        if not self.is_watching or event == "os.mkdir" and arguments[0] == self.scratch:
             return
         flags = arguments[2] if event == "open" and arguments[0] != os.devnull else 0
         if event in CREATING or isinstance(flags, int) and flags & os.O_ACCMODE != os.O_RDONLY:
@@ -108,6 +115,8 @@ class StartEffects:
     def end(self) -> bool:
         """Returns true if the process can be copied."""
         self.is_watching = False
+        if os.getpid == self.watched_getpid:
+            os.getpid = self.getpid
         if self.has_any:
             return False
         # Libraries that know about copies, such as OpenBLAS, end their threads before the first one.
