@@ -13,7 +13,7 @@ from projects import Unfit, sources
 
 # Dependencies that only serve the packaging.
 PACKAGING = re.compile(r"debhelper|dh-|cdbs|quilt|pybuild|pkg-kde-tools|librust-|libstd-rust|cargo|rustc")
-APT = ["apt-get", "-qq", "--no-install-recommends", "--no-remove", "-Pnocheck,nodoc", "-oDPkg::Lock::Timeout=600"]
+APT = ["apt-get", "-qq", "--no-install-recommends", "--no-remove", "-oDPkg::Lock::Timeout=600"]
 
 
 @dataclass(frozen=True)
@@ -33,6 +33,8 @@ class Kind:
     size_kib_max: int
     system: str | None = None
     compiler: str = "gcc"
+    runner: str | None = None  # of its tests; without one, the project is only built
+    registry: str = "debian"  # from which its source comes
 
 
 OTHERS = "python|perl|ruby|jdk|golang|ghc|ocaml|cargo|dh-r|php|node|octave|gnustep|gnat|gem2deb|lua|postgres|qt|fpc"
@@ -49,6 +51,15 @@ KINDS = [
     Kind("embedded", r"^((debhelper|dh-|auto|libtool)[^,]*(, |$))+$", 600, "autotools", "cross"),
     Kind("python", "python3-(all-)?dev", 300, "setuptools"),
     Kind("rust", "dh-cargo", 150, "cargo"),
+]
+OF_PYTEST = "^(?!.*(django|qt|openstack|all-dev|xvfb)).*python3-pytest"
+OF_GTEST = f"^(?!.*({OTHERS}|ros|catkin|ament))(?=.*cmake).*(libgtest|googletest)"
+SUITES = [
+    *(Kind(f"pytest-{it}", OF_PYTEST, 400, runner="pytest", registry="pypi") for it in (1, 2)),
+    *(Kind(f"pytest-conda-{it}", OF_PYTEST, 400, runner="pytest-conda", registry="pypi") for it in (1, 2)),
+    *(Kind(f"ctest-{it}", f"^(?!.*({OTHERS})).*cmake", 600, runner="ctest") for it in (1, 2)),
+    *(Kind(f"gtest-{it}", OF_GTEST, 1000, runner="gtest") for it in (1, 2)),
+    *(Kind(f"cargo-{it}", "dh-cargo", 150, runner="cargo", registry="crate") for it in (1, 2)),
 ]
 SIZE_KIB_MIN = 25
 
@@ -69,10 +80,10 @@ def index() -> dict[str, Package]:
 def draw(kind: Kind, seed: str) -> list[str]:
     """Returns the candidates in an order that only the seed and their names determine."""
     names = [
-        f"debian:{it.name}"
+        f"{kind.registry}:{it.name if kind.registry == 'debian' else re.sub('^(python|rust)-', '', it.name)}"
         for it in index().values()
         if SIZE_KIB_MIN <= it.size_kib <= kind.size_kib_max
-        and not it.is_portable
+        and (kind.runner or not it.is_portable)
         and re.search(kind.depends, it.depends)
     ]
     return sorted(names, key=lambda name: hashlib.sha256(f"{seed} {kind.name} {name}".encode()).digest())
@@ -84,10 +95,11 @@ def dependencies(project: str) -> list[str]:
     return [it for it in map(str.strip, relations) if it and not PACKAGING.match(it)]
 
 
-def install(relations: list[str], count_max: int | None) -> None:
+def install(relations: list[str], count_max: int | None, has_tests: bool) -> None:
     def satisfy(*options: str) -> str:
         environment = {**os.environ, "DEBIAN_FRONTEND": "noninteractive"}
-        done = subprocess.run([*APT, *options, "satisfy", *relations], env=environment, capture_output=True, text=True)
+        command = [*APT, "-Pnodoc" if has_tests else "-Pnocheck,nodoc", *options, "satisfy", *relations]
+        done = subprocess.run(command, env=environment, capture_output=True, text=True)
         if done.returncode:
             raise Unfit("its build dependencies cannot be installed")
         return done.stdout

@@ -19,12 +19,13 @@ from pathlib import Path
 
 import tomllib
 from accounting import TICKS_PER_S, Accounting
-from projects import COMPILERS, Unfit, detect
+from projects import COMPILERS, System, Unfit, detect
 
 REQUESTER, WORKER = 61001, 61002
 # Mount point of the laboratory. mesh has special rules for sources in /tmp.
 PLACE = Path("/srv")
 PROJECT = PLACE / str(REQUESTER) / "project"
+PATH = f"{PLACE}/bin:{PROJECT.parent}/python/bin:{PLACE}/rust/bin:/usr/bin:/bin"
 SHARE_MIN = 0.9
 # Below that, the ticks of the accounting are too coarse.
 CPU_S_MIN = 0.5
@@ -66,19 +67,21 @@ def reasons_in(report: Path) -> list[str]:
 
 
 class Lab:
-    def __init__(self, compiler: str) -> None:
-        self.system = detect(PLACE / "source")
-        self.variables = COMPILERS[compiler].variables
+    def __init__(self, variables: dict[str, str]) -> None:
+        self.variables = variables
+
+    @property
+    def system(self) -> System:
+        return detect(PLACE / "configured" if (PLACE / "configured").exists() else PROJECT)
 
     def start(self, user: int, command: str, log: str) -> subprocess.Popen[bytes]:
         home = PLACE / str(user)
-        path = f"{PLACE}/bin:{PLACE}/rust/bin:/usr/bin:/bin"
         with open(PLACE / "logs" / log, "wb") as output:
             return subprocess.Popen(
                 command,
                 shell=True,
                 cwd=home,
-                env={"HOME": str(home), "PATH": path, "LANG": "C.UTF-8", "PYTHONPATH": f"{PLACE}/py", **self.variables},
+                env={"HOME": str(home), "PATH": PATH, "LANG": "C.UTF-8", "PYTHONPATH": f"{PLACE}/py", **self.variables},
                 user=user,
                 group=user,
                 extra_groups=[],
@@ -87,12 +90,15 @@ class Lab:
                 stderr=output,
             )
 
-    def configure(self) -> None:
+    def move_in(self) -> None:
+        """Gives each user a home that the other one cannot enter."""
         for user in REQUESTER, WORKER:
-            (PLACE / str(user)).mkdir(mode=0o700)
-            os.chown(PLACE / str(user), user, user)
-        (PLACE / "source").rename(PROJECT)
-        subprocess.run(["chown", "-hR", f"{REQUESTER}:{REQUESTER}", PROJECT], check=True)
+            (PLACE / str(user)).mkdir(exist_ok=True)
+            (PLACE / str(user)).chmod(0o700)
+            subprocess.run(["chown", "-hR", f"{user}:{user}", PLACE / str(user)], check=True)
+
+    def configure(self) -> None:
+        self.move_in()
         if self.start(REQUESTER, f"cd project; {self.system.configure}", "configure").wait(WALL_S_MAX):
             raise Unfit("it cannot be configured")
         PROJECT.rename(PLACE / "configured")
@@ -150,9 +156,9 @@ class Lab:
         return Verdict("fails" if reasons else "holds", summary, reasons)
 
 
-def vendor(place: Path) -> str:
+def vendor(place: Path, source: Path) -> str:
     """Fetches the crates that the source needs, and returns the directory of the toolchain."""
-    done = subprocess.run(["cargo", "vendor", place / "crates"], cwd=place / "source", capture_output=True, text=True)
+    done = subprocess.run(["cargo", "vendor", place / "crates"], cwd=source, capture_output=True, text=True)
     if done.returncode:
         raise Unfit("its crates cannot be fetched")
     (place / ".cargo").mkdir()
@@ -161,9 +167,9 @@ def vendor(place: Path) -> str:
     return subprocess.check_output(["rustc", "--print", "sysroot"], text=True).strip()
 
 
-def install_requirements(place: Path) -> None:
+def install_requirements(place: Path, source: Path) -> None:
     """Installs what the build of a Python package needs, unless Debian has named that."""
-    file = place / "source/pyproject.toml"
+    file = source / "pyproject.toml"
     if file.exists() and not file.with_name("debian").exists():
         wanted = tomllib.loads(file.read_text()).get("build-system", {}).get("requires", ["setuptools"])
         subprocess.run(["/usr/bin/python3", "-m", "venv", place / "venv"], check=True)
@@ -171,23 +177,36 @@ def install_requirements(place: Path) -> None:
             raise Unfit("its requirements cannot be installed")
 
 
-def examine(source: Path, mesh: Path, compiler: str, cpu_s_max: float, logs: Path) -> Verdict:
-    """Judges a project in new namespaces, whose processes all end with them."""
+def install(place: Path, script: str) -> None:
+    """Runs a script in the project, at the path that it has in the laboratory, but with the network."""
+    enter = f'mount -R "$0" {PLACE}; cd {PROJECT}; PATH={PATH}:$PATH; {script}'
+    with open(place / "logs/install", "wb") as log:
+        command = ["timeout", "120", "unshare", "--mount", "sh", "-ec", enter, str(place)]
+        if subprocess.call(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log):
+            raise Unfit("it cannot be installed")
+
+
+def examine(source: Path, mesh: Path, judge: list[str], script: str | None, logs: Path) -> Verdict:
+    """Runs a judge of this directory in new namespaces, whose processes all end with them. `script` installs what tests
+    need; without it, the project is only built."""
     with tempfile.TemporaryDirectory(prefix="mesh-survey.") as name:
         place = Path(name)
         place.chmod(0o755)
-        for directory in "bin", "logs", "rust":
+        for directory in "bin", "logs", "rust", str(REQUESTER):
             (place / directory).mkdir()
         os.chown(place / "logs", REQUESTER, REQUESTER)
         shutil.copy(mesh, place / "bin/mesh")
-        subprocess.run(["cp", "-a", source, place / "source"], check=True)
-        rust = vendor(place) if detect(source).name == "cargo" else place / "rust"
-        if detect(source).name == "setuptools":
-            install_requirements(place)
+        copy = place / PROJECT.relative_to(PLACE)
+        subprocess.run(["cp", "-a", source, copy], check=True)
+        rust = vendor(place, copy) if (copy / "Cargo.toml").exists() else place / "rust"
+        if script is not None:
+            install(place, script)
+        elif detect(source).name == "setuptools":
+            install_requirements(place, copy)
         unshare = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
         # The shell stays, and reaps orphans.
         enter = f'ip link set lo up; mount -Br "$1" "$2/rust"; mount -R "$2" {PLACE}; shift 2; "$@"; exit'
-        inside = [sys.executable, "-B", __file__, compiler, str(cpu_s_max)]
+        inside = [sys.executable, "-B", str(Path(__file__).with_name(judge[0])), *judge[1:]]
         try:
             printed = subprocess.check_output([*unshare, "bash", "-ec", enter, "-", rust, place, *inside])
         finally:
@@ -198,7 +217,7 @@ def examine(source: Path, mesh: Path, compiler: str, cpu_s_max: float, logs: Pat
 
 if __name__ == "__main__":
     try:
-        verdict = Lab(sys.argv[1]).judge(float(sys.argv[2]))
+        verdict = Lab(COMPILERS[sys.argv[1]].variables).judge(float(sys.argv[2]))
     except Unfit as unfit:
         verdict = Verdict("unfit", str(unfit))
     print(json.dumps(asdict(verdict)))
