@@ -84,7 +84,7 @@ fn inits() -> Vec<Pid> {
         .collect()
 }
 
-pub(crate) fn children_of(pid: u32) -> Vec<Pid> {
+fn children_of(pid: u32) -> Vec<Pid> {
     let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
     let text =
         tasks.map(|task| std::fs::read_to_string(task.path().join("children")).unwrap_or_default());
@@ -96,11 +96,18 @@ pub(crate) fn children_of(pid: u32) -> Vec<Pid> {
 
 /// Returns process descriptors of all descendants of a process.
 fn descendants(pid: u32) -> Vec<OwnedFd> {
+    descendants_if(pid, |_| true)
+}
+
+/// Returns those of the descendants that are wanted.
+pub(crate) fn descendants_if(pid: u32, is_wanted: impl Fn(Pid) -> bool) -> Vec<OwnedFd> {
     let mut found = Vec::new();
     let mut todo = children_of(pid);
     while let Some(pid) = todo.pop() {
         todo.extend(children_of(pid.as_raw_nonzero().get() as u32));
-        found.extend(pidfds(&[pid]));
+        if is_wanted(pid) {
+            found.extend(pidfds(&[pid]));
+        }
     }
     found
 }
@@ -114,7 +121,7 @@ fn pidfds(pids: &[Pid]) -> Vec<OwnedFd> {
 const MINUTE: Timespec = Timespec { tv_sec: 60, tv_nsec: 0 };
 
 /// Waits until all of them have ended.
-fn wait_for_end(pidfds: &[OwnedFd]) {
+pub(crate) fn wait_for_end(pidfds: &[OwnedFd]) {
     for pidfd in pidfds {
         let mut polled = [PollFd::new(pidfd, PollFlags::IN)];
         let ready = rustix::event::poll(&mut polled, Some(&MINUTE)).unwrap();

@@ -5,7 +5,7 @@ use mesh_protocol::time::Span;
 use mesh_sandbox::Exit;
 
 use super::Case;
-use super::termination::children_of;
+use super::termination::{descendants_if, wait_for_end};
 use super::world::{World, path};
 
 pub(crate) const CASES: &[Case] = &[
@@ -77,26 +77,14 @@ fn an_earlier_run_causes_no_failure() {
 
 fn resting_programs_end() {
     let world = World::new();
-    let shells = || {
-        let names = descendants_by_id().into_iter().map(|it| format!("/proc/{it}/comm"));
-        names.filter(|it| std::fs::read_to_string(it).is_ok_and(|name| name == "bash\n")).count()
-    };
     let cores = std::thread::available_parallelism().unwrap().get();
     for offer in 0..cores + 2 {
         world.run(thunk(&world, &offer.to_string(), ":"));
     }
-    assert_eq!(shells(), cores);
-    // If one remains, the test fails by its time limit.
-    while shells() > 0 {
-        std::thread::sleep(std::time::Duration::from_millis(100));
-    }
-}
-
-fn descendants_by_id() -> Vec<u32> {
-    let mut found = vec![std::process::id()];
-    for at in 0.. {
-        let Some(parent) = found.get(at) else { break };
-        found.extend(children_of(*parent).iter().map(|it| it.as_raw_pid().unsigned_abs()));
-    }
-    found
+    let shells = descendants_if(std::process::id(), |pid| {
+        let name = std::fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_pid()));
+        name.is_ok_and(|name| name == "bash\n")
+    });
+    assert_eq!(shells.len(), cores);
+    wait_for_end(&shells);
 }

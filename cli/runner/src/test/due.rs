@@ -86,7 +86,7 @@ impl Run<'_> {
             });
             run.unwatched = vain.copied().collect();
             if !due.is_empty() && run.unwatched.len() == due.len() {
-                run.limit = Some(run.limit.unwrap_or(self.jobs).min(self.jobs.max(1)).max(1));
+                run.limit = Some(run.limit.unwrap_or(self.jobs).min(self.jobs).max(1));
             }
         }
         for (reason, tests) in reasons {

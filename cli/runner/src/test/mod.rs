@@ -301,10 +301,14 @@ impl Run<'_> {
         self.suites.iter().map(select).collect()
     }
 
+    /// Returns true if the first failure ends the run.
+    fn fails_fast(&self) -> bool {
+        self.options.fail_fast || self.suites.iter().any(|run| run.suite.kind.fails_fast())
+    }
+
     /// Runs the shards that wait. With `makes_more`, runs all other tests, too.
     async fn run_shards(&mut self, makes_more: bool) -> Result<(), TestError> {
-        let fails_fast =
-            self.options.fail_fast || self.suites.iter().any(|run| run.suite.kind.fails_fast());
+        let fails_fast = self.fails_fast();
         loop {
             if fails_fast && self.code != SUCCESS && !self.pool.is_halted() {
                 self.pool.stop().await;

@@ -1,7 +1,8 @@
 //! Suites that run in one piece: one command runs all their tests.
 //!
 //! A report that the runner writes itself (coverage, JUnit) describes one process. Unless it can be
-//! [merged](super::reports), it covers the suite only if that process runs every test, so no verdict is reused. The exit status of the process then counts, as without mesh.
+//! [merged](super::reports), it covers the suite only if that process runs every test, so no verdict is reused.
+//! The exit status of the process then counts, as without mesh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

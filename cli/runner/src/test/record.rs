@@ -71,7 +71,7 @@ pub(super) struct LastRun {
     pub(super) output: String,
     /// Name of the other member that ran it.
     pub(super) member: Option<String>,
-    /// What its process has contributed to the [reports](super::reports) of the runner.
+    /// Contribution of its process to the [reports](super::reports) of the runner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) part: Option<ValueName>,
     /// Inputs with which the verdict holds, or the reason why the test has to run again.

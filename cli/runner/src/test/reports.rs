@@ -78,7 +78,7 @@ impl Run<'_> {
             && !run.is_unlisted
             && self.selects_all()
             && runs_each_once
-            && !(options.fail_fast || self.suites.iter().any(|it| it.suite.kind.fails_fast()))
+            && !self.fails_fast()
             && matches!(stage, Stage::Whole)
     }
 

@@ -73,7 +73,7 @@ pub(super) struct Case {
     pub(super) section: usize,
     /// It is no test of the list, but a file that could not be loaded.
     pub(super) is_outside: bool,
-    /// What its process contributes to the [reports](super::reports) of the runner.
+    /// Contribution of its process to the [reports](super::reports) of the runner.
     pub(super) part: Option<Arc<str>>,
 }
 
