@@ -41,6 +41,16 @@ fn each_file_finds_the_seed_and_the_streams_of_the_start() {
 }
 
 #[test]
+fn a_package_that_the_project_hides_stays_hidden() {
+    let text = "try: import hidden\nexcept ImportError: hidden = None\ndef test(): assert hidden is None\n";
+    let conftest = "import sys\nsys.modules['hidden'] = None\n";
+    let files =
+        [("conftest.py", conftest), ("hidden.py", ""), ("test_a.py", text), ("test_b.py", text)];
+    let Some(project) = pytest_with(&files) else { return };
+    assert_eq!(test(&project, &MeshHome::new(), "-j1").names("verdict", "passed").len(), 2);
+}
+
+#[test]
 fn a_file_that_prepares_its_import_starts_alone() {
     let text = "import os\nos.environ['SET'] = '1'\nimport pkg\ndef test(): assert pkg.SET\n";
     let Some(project) = project("SET = os.getenv('SET')", &[("test_0.py", text)]) else { return };

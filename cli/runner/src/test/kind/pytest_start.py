@@ -70,7 +70,8 @@ def beginning_of(module: object) -> "tuple[list[str] | None, bool]":
 
 def is_installed(name: str) -> bool:
     """Returns true for a loaded module that is no part of the project."""
-    return "/lib/python" in str(vars(sys.modules[name]).get("__file__", "/lib/python"))
+    # A project may put anything there, such as `None` to hide a package.
+    return "/lib/python" in str(getattr(sys.modules[name], "__dict__", {}).get("__file__", "/lib/python"))
 
 
 def common_imports(files: "list[dict[str, bool]]") -> "list[str]":
