@@ -172,12 +172,13 @@ class Surroundings:
     `before` and `after` are the directories in front of and behind the first `sys.path`, when the file is collected
     and when tests run. `packages` are those that the import mode `importlib` has loaded, with their directories.
     `places` are directories whose conftest.py affects all tests. `imports` may be loaded before the file, but only
-    after the nearest conftest.py that may prepare them, which is `levels` directories above the file.
+    after the nearest conftest.py that may prepare them, which is `levels` directories above the file. `neighbours`
+    are the files that change shared modules, before and after it.
     """
 
-    def __init__(self, before=((), ()), after=((), ()), packages=(), places=(), imports=None, levels=None):
+    def __init__(self, before=((), ()), after=((), ()), packages=(), places=(), imports=None, levels=None, neighbours=((), ())):
         self.before, self.after, self.packages, self.places = before, after, dict(packages), places
-        self.imports, self.levels = imports, levels
+        self.imports, self.levels, self.neighbours = imports, levels, neighbours
 
     def find_spec(self, name, path=None, target=None):
         return importlib.machinery.PathFinder.find_spec(name, [self.packages[name]]) if name in self.packages else None
@@ -191,6 +192,12 @@ class Lister(Plugin):
     def __init__(self, scratch):
         super().__init__(scratch)
         self.first_path, self.paths, self.roots = list(sys.path), {}, {}
+        # Each conftest.py and the collector of each file of tests, in the order of their imports.
+        self.imported = {}
+
+    def pytest_plugin_registered(self, plugin):
+        if isinstance(plugin, type(sys)) and str(vars(plugin).get("__file__")).endswith("/conftest.py"):
+            self.imported[pathlib.Path(plugin.__file__)] = plugin
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_load_initial_conftests(self, early_config):
@@ -201,6 +208,8 @@ class Lister(Plugin):
     def pytest_collectstart(self, collector):
         if isinstance(collector, pytest.File):
             self.paths.setdefault(collector.path, list(sys.path))
+            if type(collector) is pytest.Module:
+                self.imported.setdefault(collector.path, collector)
             if collector.config.getoption("importmode") == "importlib":
                 top = collector.path
                 while top.with_name("__init__.py").exists():
@@ -218,7 +227,12 @@ class Lister(Plugin):
             return [new(path[:middle]), new(path[middle:])]
 
         loaded = {name: (root, first) for name, (root, first) in self.roots.items() if name in sys.modules}
+        order = {path: at for at, path in enumerate(self.imported)}
+        modules = {path: vars(it).get("_obj") if type(it) is pytest.Module else it for path, it in self.imported.items()}
+        changing = {path: it for path in modules if (it := packages_changed_by(modules[path])) is not None}
         for file in files:
+            others = [it for it in changing if it != file and not (it.name == "conftest.py" and it.parent in file.parents)]
+            earlier = [it for it in others if order[it] < order.get(file, 0)]
             own, imports = str(file.parent), beginning_of(files[file])[0]
             found = {
                 "before": additions(self.paths.get(file, []), None),
@@ -227,6 +241,7 @@ class Lister(Plugin):
                 "places": [str(place) for place in places if place not in file.parents],
                 "imports": None if imports is None else {name: is_installed(name) for name in imports},
                 "levels": next((at for at, it in enumerate(file.parents) if it in preparing), None),
+                "neighbours": [[(str(it), changing[it]) for it in part] for part in (earlier, others[len(earlier) :])],
             }
             yield json.dumps(found, ensure_ascii=not str(file).isprintable())
 
@@ -488,6 +503,7 @@ class Reporter(Plugin):
         Surroundings.arrange(*self.surroundings.before)
         try:
             load_conftests(config, common_directory(files))
+            load_neighbours(config, min((it.neighbours[0] for it in surroundings), key=len))
             # As pytest does before it imports the first file.
             added = [str(root)] * (mode != "importlib" and str(root) not in sys.path)
             Surroundings.arrange(*(([], added) if mode == "append" else (added, [])))
@@ -507,14 +523,25 @@ class Reporter(Plugin):
             self.share_start(session.config)
         if not self.collects_all:
             session.config.args[:] = [self.file]
+            Surroundings.arrange(*self.surroundings.before)
+            self.load_neighbours(session, self.surroundings.neighbours[0])
         # Until now, plugins have taken this process for one without workers, and have done the work of a controller.
         if self.has_workers:
             session.config.workerinput, session.config.workeroutput = self.worker, {}
 
     @pytest.hookimpl(tryfirst=True)
-    def pytest_collection_finish(self):
+    def pytest_collection_finish(self, session):
         self.patch.undo()
         Surroundings.arrange(*self.surroundings.after)
+        if not self.collects_all:
+            self.load_neighbours(session, [it for part in self.surroundings.neighbours for it in part])
+
+    def load_neighbours(self, session, neighbours):
+        try:
+            load_neighbours(session.config, neighbours)
+        except BaseException:
+            # The listing has imported them, but only after others.
+            self.needs_others = session.shouldstop = True
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(self, item):
@@ -610,15 +637,6 @@ def files_for_one_start(files):
             groups.setdefault(repr((around.packages, around.places, preparing)), []).append(file)
     largest = max(groups.values(), key=len, default=[])
     return largest if largest[1:] else []
-
-
-def load_conftests(config, directory):
-    """Loads each conftest.py on the way to a directory, as collecting does. pytest has no public function for that."""
-    manager, mode = config.pluginmanager, config.getoption("importmode")
-    if pytest.version_tuple < (8, 1):
-        return getattr(manager, "_loadconftestmodules", manager._getconftestmodules)(directory, mode, config.rootpath)
-    how = {"consider_namespace_packages": config.getini("consider_namespace_packages")}
-    manager._loadconftestmodules(directory, mode, config.rootpath, **how)
 
 
 def end_quickly(status):

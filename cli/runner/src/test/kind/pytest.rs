@@ -24,6 +24,7 @@ static DRIVER: LazyLock<String> = LazyLock::new(|| {
         include_str!("ties.py"),
         "''', {})\n",
         include_str!("pytest_start.py"),
+        include_str!("pytest_neighbours.py"),
         include_str!("pytest_reports.py"),
         include_str!("pytest.py"),
     ];
