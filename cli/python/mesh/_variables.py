@@ -1,6 +1,6 @@
-"""Part of the probe: notices the environment variables for which Python code looks in vain.
+"""Part of the probe: notices the environment variables for which Python code looks.
 
-The variables that a process has are part of the name of its result. Those that it misses may have been withheld.
+Those that it misses may have been withheld. Those for which it does not look may change, and its result still holds.
 `mesh run` and `mesh test` use this file too, so it imports nothing of the package.
 """
 
@@ -34,10 +34,13 @@ def _reader(frame: Any) -> Any:
     return frame
 
 
-def watch(report: Callable[[str], object]) -> None:
-    """Reports each missing variable once, and `ALL` if code goes through all variables after its imports."""
+def watch(report: Callable[[str], object], report_any: Callable[[], object] | None = None) -> None:
+    """Reports each missing variable once, and `ALL` if code goes through all variables after its imports.
+
+    With `report_any`, also reports the variables that exist, and calls that whenever code goes through all of them.
+    """
     kind: Any = type(os.environ)
-    get, iterate, frame_at = kind.__getitem__, kind.__iter__, sys._getframe
+    get, iterate, show, frame_at = kind.__getitem__, kind.__iter__, kind.__repr__, sys._getframe
     reported: set[str] = set()
 
     def note(name: str, frame: Any) -> None:
@@ -50,18 +53,30 @@ def watch(report: Callable[[str], object]) -> None:
             reported.add(name)
             report(name)
 
+    def note_all(frame: Any) -> None:
+        if report_any and ALL not in reported:
+            report_any()
+        note(ALL, frame)
+
     def watched_get(self: Any, key: Any) -> Any:
         try:
-            return get(self, key)
+            value = get(self, key)
         except KeyError:
             note(os.fsdecode(key), frame_at(1))
             raise
+        if report_any:
+            note(os.fsdecode(key), frame_at(1))
+        return value
 
     def watched_iterate(self: Any) -> Any:
-        note(ALL, frame_at(1))
+        note_all(frame_at(1))
         return iterate(self)
 
-    kind.__getitem__, kind.__iter__ = watched_get, watched_iterate
+    def watched_show(self: Any) -> Any:
+        note_all(frame_at(1))
+        return show(self)
+
+    kind.__getitem__, kind.__iter__, kind.__repr__ = watched_get, watched_iterate, watched_show
 
 
 def report_to_recorder() -> None:
@@ -75,4 +90,5 @@ def report_to_recorder() -> None:
     for name in OF_INTERPRETER:
         if name not in os.environ:
             report(name)
-    watch(report)
+    watch(report, lambda: look_at("/.mesh/team/any-variable\n\n", 0))
+    look_at("/.mesh/team/variables-seen\n\n", 0)

@@ -69,5 +69,7 @@ pub use remote::prediction::Prediction;
 pub use remote::summary::summarize;
 pub use replay::end::RecordedEnd;
 pub use replay::inputs::{ChangedInput, InputChecker, Inputs, SectionInputs, Traces};
+pub use replay::key::Keys;
 pub use replay::maker::{Maker, Source, Standing};
+pub use replay::variables::{ChangedVariables, VariableFingerprints};
 pub use trust::private_files;

@@ -43,6 +43,7 @@ use crate::replay::changes::repeat_changes;
 use crate::replay::end::RecordedEnd;
 use crate::replay::grounds::{Call, Evidence};
 use crate::replay::inputs::Inputs;
+use crate::replay::key::Keys;
 use crate::replay::maker::{Maker, Source, Standing};
 use crate::replay::memo::Manifests;
 use crate::team::commands::SharedCommand;
@@ -75,7 +76,7 @@ pub struct Recorder {
 /// A command with the keys of its results.
 struct Lookup<'a> {
     command: &'a RecordedCommand,
-    key: Digest,
+    keys: Keys,
     options: RecordOptions,
     /// Its form for the team, or the reason why it has none. Not set without a team.
     shared: Option<Result<SharedCommand<'a>, Unshareable>>,
@@ -114,14 +115,14 @@ impl Recorder {
     fn lookup<'a>(
         &'a self,
         command: &'a RecordedCommand,
-        key: Digest,
+        keys: Keys,
         options: RecordOptions,
     ) -> Lookup<'a> {
         let team = self.team.as_ref().filter(|_| !options.is_test());
         let shared = team.map(|team| {
             SharedCommand::new(team, command, &options.plan(&self.store), self.input())
         });
-        Lookup { command, key, options, shared }
+        Lookup { command, keys, options, shared }
     }
 
     fn call<'a>(&'a self, lookup: &Lookup<'a>) -> Call<'a> {
@@ -157,7 +158,7 @@ impl Recorder {
         let plan = options.plan(&self.store);
         let RecordingPlan { input, is_many, is_test, .. } = plan;
         let mut foreign = if is_test { Vec::new() } else { foreign_descriptors() };
-        let lookup = self.lookup(&command, command.key(&plan, &foreign)?, options);
+        let lookup = self.lookup(&command, command.keys(&plan, &foreign)?, options);
         let mut uncacheable = if is_many { None } else { uncacheable_by_streams() };
         if command.directory.is_relative() {
             uncacheable = Some(Uncacheable::NoDirectory);
@@ -250,9 +251,9 @@ impl Recorder {
         command: &RecordedCommand,
         options: RecordOptions,
     ) -> Result<Option<RecordedEnd>, BuildError> {
-        let key = command.key_of_many(&self.store, options)?;
+        let keys = command.keys_of_many(&self.store, options)?;
         let command = command.clone().without_dropped_variables(options.is_test());
-        self.recall(&self.lookup(&command, key, options), options)
+        self.recall(&self.lookup(&command, keys, options), options)
     }
 
     fn recall(
@@ -263,7 +264,12 @@ impl Recorder {
         if options.is_new || options.is_test() || options.has_network {
             return Ok(None);
         }
-        let found = self.manifests.find(&self.store, lookup.key);
+        let found = self.manifests.find(&self.store, lookup.keys.whole).or_else(|| {
+            let (store, environment) = (&self.store, &lookup.command.environment);
+            let mut manifest =
+                self.manifests.find_with_other_variables(store, lookup.keys.bare, environment)?;
+            self.manifests.add(store, lookup.keys.whole, &mut manifest).ok().map(|()| manifest)
+        });
         let found = found.filter(|manifest| manifest.code == 0 || options.remembers_failure);
         let is_known = found.is_some();
         let found = found.and_then(|mut manifest| {
@@ -271,7 +277,7 @@ impl Recorder {
             self.evidence.admits(self.call(lookup), &mut manifest).then_some(())?;
             if manifest.observed.facts.len() > facts {
                 // It has gained a ground. The result is the same whether the memo and the team learn that or not.
-                let _ = self.manifests.add(&self.store, lookup.key, &mut manifest);
+                let _ = self.manifests.add(&self.store, lookup.keys.whole, &mut manifest);
                 lookup.shared().filter(|_| manifest.code == 0).map(|it| it.share(&manifest));
             }
             Some(manifest)
@@ -279,10 +285,11 @@ impl Recorder {
         let of_team = || {
             // The runs of this machine count more.
             (!is_known).then_some(())?;
-            let (mut manifest, member) =
-                lookup.shared()?.fetch(|| self.manifests.changed_by(&self.store, lookup.key))?;
+            let (mut manifest, member) = lookup
+                .shared()?
+                .fetch(|| self.manifests.changed_by(&self.store, lookup.keys.whole))?;
             manifest.conclude(Some(Finding::Has(Ground::Team)));
-            self.manifests.add(&self.store, lookup.key, &mut manifest).ok()?;
+            self.manifests.add(&self.store, lookup.keys.whole, &mut manifest).ok()?;
             Some((manifest, Source::Team(member)))
         };
         let found = found.map(|manifest| (manifest, Source::Memo)).or_else(of_team);
@@ -359,6 +366,8 @@ impl Recorder {
         end: &mut RecordedEnd,
     ) -> Result<(), BuildError> {
         let mut is_shared = manifest.code == 0;
+        let environment = &lookup.command.environment;
+        Manifests::note_environment(&self.store, manifest, environment, lookup.keys.bare)?;
         match nondeterminism {
             Some(_) if lookup.options.is_repeatable => {
                 manifest.conclude(Some(Finding::Nondeterministic));
@@ -369,12 +378,12 @@ impl Recorder {
                 return Ok(());
             }
             None => {
-                let earlier = self.manifests.all(&self.store, lookup.key);
+                let earlier = self.manifests.all(&self.store, lookup.keys.whole);
                 end.uncacheable = self.evidence.judge(self.call(lookup), manifest, earlier).err();
                 is_shared &= end.uncacheable.is_none();
             }
         }
-        self.manifests.add(&self.store, lookup.key, manifest)?;
+        self.manifests.add(&self.store, lookup.keys.whole, manifest)?;
         let withheld = match lookup.shared.as_ref().filter(|_| is_shared) {
             Some(Ok(shared)) => shared.share(manifest).err(),
             Some(Err(reason)) => Some(reason.clone()),
@@ -396,7 +405,7 @@ impl Recorder {
         source: Source,
     ) -> Result<(), BuildError> {
         let shared = lookup.shared().map(|it| it.name);
-        Maker::note(&self.store, lookup.command, lookup.key, shared, manifest, source)
+        Maker::note(&self.store, lookup.command, lookup.keys.whole, shared, manifest, source)
     }
 
     /// Returns the last watched command that has made a file, whose path has no links.
@@ -503,7 +512,7 @@ impl Recorder {
             ..RecordedEnd::default()
         };
         if let Some(section) = report.sections.into_iter().next() {
-            let lookup = self.lookup(source, command.key, *options);
+            let lookup = self.lookup(source, command.keys, *options);
             self.keep(&lookup, &mut manifest, section.nondeterminism, &mut end)?;
         }
         Ok(Ok(end.with_texts()))

@@ -195,3 +195,83 @@ fn xargs_reads_a_table_as_spreadsheets_save_it() {
         assert!(done.code == Some(64) && done.stderr.contains("is no column"), "{done:?}");
     }
 }
+
+#[test]
+fn a_variable_counts_only_for_the_commands_that_may_read_it() {
+    let place = Place::with(&[("data", "b\na\n"), ("script.sh", "sort data")]);
+    let home = MeshHome::new();
+    let python = |code| vec!["/usr/bin/python3", "-c", code];
+    for (name, words, is_reused) in [
+        ("JOB_NUMBER", vec!["sort", "data"], true),
+        ("JOB_NUMBER", vec!["sh", "-c", "sort data | tail -n $LAST"], true),
+        ("JOB_NUMBER", python("import os; print(os.getenv('LAST'))"), true),
+        ("POSIXLY_CORRECT", vec!["sort", "data"], false),
+        ("LD_BIND_NOW", vec!["sort", "data"], false),
+        ("JOB_NUMBER", vec!["sh", "-c", "echo $JOB_NUMBER"], false),
+        ("JOB_NUMBER", vec!["sh", "-c", "A=JOB; eval echo \\$${A}_NUMBER"], false),
+        ("JOB_NUMBER", vec!["sh", "-c", "env | grep ^JOB"], false),
+        ("JOB_NUMBER", vec!["sh", "script.sh"], false),
+        ("JOB_NUMBER", python("import os; print(os.getenv('JOB_' + 'NUMBER'))"), false),
+        ("JOB_NUMBER", python("import os; print(sorted(os.environ.items()))"), false),
+        ("JOB_NUMBER", python("import os; os.system('env | grep ^JOB')"), false),
+    ] {
+        let run = |value| {
+            let variables = [(name, value), ("LAST", "1")];
+            place.mesh(&home, &variables, &[&["run", "--"], &words[..]].concat())
+        };
+        let [_, _, other] = ["1", "1", "2"].map(run);
+        assert_eq!(other.stderr.contains("1 reused"), is_reused, "{name} {words:?} {other:?}");
+    }
+}
+
+#[test]
+fn a_variable_counts_only_for_the_tests_that_may_read_it() {
+    if !has_pytest() {
+        return;
+    }
+    let place = Place::with(&[
+        ("test_a.py", "def test_a(): pass"),
+        ("test_b.py", "import os\ndef test_b(): assert os.getenv('BACK' + 'END') != 'bad'"),
+        ("test_c.py", "import os\ndef test_c(): assert not os.system('! printenv | grep =worse')"),
+    ]);
+    let home = MeshHome::new();
+    for (variable, summary) in [
+        (("BACKEND", "good"), "3 passed"),
+        (("BACKEND", "fine"), " 1 cached"),
+        (("BACKEND", "bad"), "1 failed"),
+        (("JOB_NUMBER", "1"), "3 passed"),
+        (("JOB_NUMBER", "2"), " 2 cached"),
+        (("JOB_NUMBER", "worse"), "1 failed"),
+    ] {
+        let done = place.mesh(&home, &[variable], &["test"]);
+        assert!(done.stderr.contains(summary), "{variable:?} {done:?}");
+    }
+}
+
+#[test]
+fn the_change_of_a_shared_module_reaches_the_tests_of_other_files() {
+    if !has_pytest() {
+        return;
+    }
+    let checks = "import lib, os\nAT_IMPORT = lib.V\ndef test_early(): assert AT_IMPORT == 1\n\
+                  def test_late(): assert lib.V == 1 and 'V' not in os.environ";
+    for (file, change, failed) in [
+        ("a/conftest.py", "import lib\nlib.V = 2", 4),
+        ("z/conftest.py", "from lib import change\nif True: change()", 2),
+        ("a/test_a.py", "import lib as it\nsetattr(it, 'V', 2)", 4),
+        ("z/test_z.py", "import os\nos.environ['V'] = '2'", 2),
+    ] {
+        let place = Place::with(&[
+            ("lib.py", "V = 1\ndef change(): globals()['V'] = 2"),
+            ("pytest.ini", "[pytest]\npythonpath = ."),
+            ("checks", checks),
+            ("change", change),
+        ]);
+        place.shell(&format!(
+            "mkdir a m z; cp checks m/test_1.py; cp checks m/test_2.py; cp change {file}
+             for it in a z; do printf '\\ndef test_own(): pass' >> $it/test_$it.py; done"
+        ));
+        let done = place.mesh(&MeshHome::new(), &[], &["test"]);
+        assert!(done.stderr.contains(&format!(" {failed} failed")), "{file} {done:?}");
+    }
+}

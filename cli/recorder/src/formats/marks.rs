@@ -120,6 +120,9 @@ pub(crate) fn encode_fact(fact: &Fact) -> OsString {
         Fact::Probed => ("probed", "", OsString::new()),
         Fact::Script(path) => ("script", "", path.into()),
         Fact::Variable(name) => ("variable", "", name.into()),
+        Fact::VariablesSeen => ("variables-seen", "", OsString::new()),
+        Fact::AnyVariable => ("any-variable", "", OsString::new()),
+        Fact::Environment(key, values) => ("environment", "", format!("{key} {values}").into()),
         Fact::Wrote(path) => ("wrote", "", path.into()),
         Fact::Finding(finding) => ("finding", "", finding.name().into()),
     };
@@ -145,6 +148,12 @@ pub(crate) fn decode_fact(mark: &OsStr) -> Option<Fact> {
         b"probed" => Fact::Probed,
         b"script" => Fact::Script(path()),
         b"variable" => Fact::Variable(string(text)),
+        b"variables-seen" => Fact::VariablesSeen,
+        b"any-variable" => Fact::AnyVariable,
+        b"environment" => {
+            let (key, values) = str::from_utf8(text).ok()?.split_once(' ')?;
+            Fact::Environment(key.parse().ok()?, values.parse().ok()?)
+        }
         b"wrote" => Fact::Wrote(path()),
         b"finding" => {
             Fact::Finding(Finding::ALL.into_iter().find(|it| it.name().as_bytes() == text)?)

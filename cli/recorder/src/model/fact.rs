@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use mesh_protocol::name::Digest;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -135,8 +136,14 @@ pub(crate) enum Fact {
     Probed,
     /// An interpreter has read a script of the user.
     Script(PathBuf),
-    /// Python has looked for this variable in vain, or with `*`, at all variables.
+    /// Python or a shell has looked for this variable, or with `*`, Python at all variables.
     Variable(String),
+    /// The first program is a tool that names its variables, or Python with the probe.
+    VariablesSeen,
+    /// A program may have read any variable.
+    AnyVariable,
+    /// Key of the command without its environment, and the stored fingerprints of that environment.
+    Environment(Digest, Digest),
     /// A test has created or replaced this file.
     Wrote(PathBuf),
     /// A conclusion about the repetition of the result.

@@ -18,4 +18,5 @@ pub(crate) mod recording;
 mod replacing;
 pub(crate) mod supply;
 pub(crate) mod trace;
+mod variables;
 pub(crate) mod waiting;

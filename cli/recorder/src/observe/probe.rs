@@ -15,7 +15,7 @@ use mesh_watch::{Change, SystemCall};
 use crate::programs::scripts::{self, Language};
 use crate::programs::table;
 
-/// Source of the module that reports the variables for which Python looks in vain.
+/// Source of the module that reports the variables for which Python looks.
 pub const VARIABLE_PROBE: &str = include_str!("../../../python/mesh/_variables.py");
 
 /// Names and sources of its modules. Python finds the last one by itself.

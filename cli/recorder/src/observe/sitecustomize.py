@@ -6,7 +6,7 @@ import sys
 
 
 def watch() -> None:
-    """Reports the variables that the program misses, and in the end its use of chance and of the clock."""
+    """Reports the variables that the program reads, and in the end its use of chance and of the clock."""
     chance = __import__("_mesh_chance").Chance()
     __import__("_mesh_variables").report_to_recorder()
     look_at, own = os.access, os.getpid()

@@ -25,6 +25,7 @@ use super::probe::Probe;
 use super::profiles::Profiles;
 use super::python::{self, Imports};
 use super::supply::{NoSupplier, Supply};
+use super::variables::VariableReaders;
 use crate::formats::marks::{DriverMessage, Verdict, decode_fact, is_fact};
 use crate::model::fact::Fact;
 use crate::model::observation::{Access, Contents};
@@ -48,6 +49,7 @@ pub(crate) struct Trace<S = NoSupplier> {
     dependencies: Option<DependencyFinder>,
     profiles: Profiles,
     imports: Imports,
+    variables: VariableReaders,
     /// Set if the command starts with the probe of Python.
     probe: Option<Probe>,
 
@@ -76,6 +78,7 @@ impl<S: Supply> Trace<S> {
             dependencies: DependencyFinder::of(environment, is_test),
             profiles: Profiles::new(compares_times),
             imports: Imports::default(),
+            variables: VariableReaders::default(),
             probe: None,
             time_zone: environment.get(OsStr::new("TZ")).cloned(),
             foreign: BTreeMap::new(),
@@ -135,7 +138,9 @@ impl<S: Supply> Trace<S> {
             SystemCall::Open { path, flags } => self.open(pid, path, *flags),
             SystemCall::Execute { path, arguments } => self.execute(pid, path, *arguments),
             SystemCall::Stat(path) if is_fact(path.as_ref()) => {
-                if let Some(fact @ Fact::Variable(_)) = decode_fact(path.as_ref()) {
+                if let Some(fact @ (Fact::Variable(_) | Fact::VariablesSeen | Fact::AnyVariable)) =
+                    decode_fact(path.as_ref())
+                {
                     self.files.add_fact(fact);
                 }
             }
@@ -362,6 +367,9 @@ impl<S: Supply> Trace<S> {
             self.nondeterminism.execute(pid, (&path, &program), named.as_deref(), &words);
         }
         self.imports.execute(pid, &path, named.as_deref(), &words);
+        for fact in self.variables.execute(&program, named.as_deref(), &words) {
+            self.files.add_fact(fact);
+        }
         let mut file = program;
         for _ in 0..interpreter::DEPTH_MAX {
             let script = interpreter::named_by(&file);

@@ -21,6 +21,9 @@ const TOOLS: &str = "\
     sleep sort split stat strings strip sum tac tail tar tee test touch tr true truncate tsort unexpand uniq unlink \
     unxz unzip wc xargs xmllint xxd xz xzcat yasm yes zcat zip zstd";
 
+/// Those of them that read variables whose names they do not contain.
+const READ_ANY_VARIABLE: [&str; 6] = ["dash", "env", "make", "nasm", "printenv", "yasm"];
+
 /// Directories that belong to package managers.
 const MANAGED: [&str; 8] =
     ["/bin", "/lib", "/nix/store", "/sbin", "/usr/bin", "/usr/lib", "/usr/libexec", "/usr/sbin"];
@@ -45,6 +48,16 @@ fn has(file: &Path) -> bool {
     };
     (TOOLS.split(' ').any(|it| it == name) || GENERATORS.contains(&name))
         && (MANAGED.iter().any(|it| file.starts_with(it)) || is_of_conda())
+}
+
+/// Returns true for a tool that reads only variables whose names are in its program, its libraries or its settings.
+pub(crate) fn names_its_variables(file: &Path) -> bool {
+    has(file) && !READ_ANY_VARIABLE.iter().any(|name| file.ends_with(name))
+}
+
+/// Returns true for the tool with this name.
+pub(crate) fn is_tool(file: &Path, name: &str) -> bool {
+    file.ends_with(name) && has(file)
 }
 
 /// Returns true if an executed file is a repeatable tool, one of the `more` that the user has named, or a script for one.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh_protocol::codec::Message;
-use mesh_protocol::name::{Digest, Tag, ThunkName, ValueName};
+use mesh_protocol::name::{Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk};
 use mesh_sandbox::query::EnvironmentQuery;
 use mesh_store::Store;
@@ -21,6 +21,7 @@ use crate::model::footprint::Footprint;
 use crate::model::only_here::OnlyHere;
 use crate::model::system;
 use crate::observe::options::RecordOptions;
+use crate::replay::key::Keys;
 use crate::trust::changes::check_changes;
 use crate::trust::sharing::Sharing;
 
@@ -47,7 +48,7 @@ pub struct RemoteCommand {
     /// Reason why a query was refused.
     pub refusal: Option<OnlyHere>,
     pub(super) store: Store,
-    pub(crate) key: Digest,
+    pub(crate) keys: Keys,
     /// The command as this machine would run it.
     pub(crate) source: (RecordedCommand, RecordOptions),
     pub(super) sharing: Sharing,

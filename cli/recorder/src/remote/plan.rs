@@ -75,7 +75,7 @@ impl RemotePlanner {
         mut options: RecordOptions,
     ) -> Result<RemoteCommand, OnlyHere> {
         let command = command.without_dropped_variables(options.is_test());
-        let key = command.key_of_many(&self.store, options).map_err(OnlyHere::of_error)?;
+        let keys = command.keys_of_many(&self.store, options).map_err(OnlyHere::of_error)?;
         let path = command.environment.get(OsStr::new("PATH")).map(|it| it.as_os_str());
         let first =
             command.words.first().and_then(|it| table::find(it.as_ref(), &command.directory, path));
@@ -153,7 +153,7 @@ impl RemotePlanner {
             queries: 0,
             refusal: None,
             store,
-            key,
+            keys,
             source: (command, options),
             sharing,
             writable,

@@ -55,7 +55,7 @@ impl Inputs {
         self.0
     }
 
-    /// Returns the variables for which the test has looked in vain, and the files that its own section has written.
+    /// Returns the variables for which the test has looked, and the files that its own section has written.
     pub fn traces(&self, store: &Store) -> Traces {
         let mut traces = Traces::default();
         for (at, observed) in
@@ -85,7 +85,7 @@ impl Inputs {
 /// Effects of a test besides its verdict.
 #[derive(Clone, Debug, Default)]
 pub struct Traces {
-    /// Names of the variables for which it has looked in vain.
+    /// Names of the variables for which it has looked.
     pub missed: BTreeSet<String>,
     /// Files that it has created or replaced, except for temporary ones.
     pub written: BTreeSet<PathBuf>,

@@ -14,14 +14,30 @@ use crate::os::descriptors::foreign_descriptors;
 /// Encoding of a command. Its version rises when a rule becomes stricter, so that results under the old rule are not found.
 const KEY: Format = Format { magic: *b"\x89MCMD\0\0\x06", bytes_max: 64 << 20 };
 
+/// The keys of a command, with everything that it inherits from this process.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Keys {
+    /// With its environment.
+    pub whole: Digest,
+    /// Without it.
+    pub bare: Digest,
+}
+
 impl RecordedCommand {
     /// Returns the digest of a command that is one of many, with everything that it inherits from this process.
     pub fn key_of_many(&self, store: &Store, options: RecordOptions) -> Result<Digest, BuildError> {
-        let plan = options.plan(store);
-        self.clone().without_dropped_variables(options.is_test()).key(&plan, &foreign_descriptors())
+        Ok(self.keys_of_many(store, options)?.whole)
     }
 
-    pub(crate) fn key(&self, plan: &RecordingPlan, foreign: &[u32]) -> Result<Digest, BuildError> {
+    /// Returns both keys of such a command.
+    pub fn keys_of_many(&self, store: &Store, options: RecordOptions) -> Result<Keys, BuildError> {
+        let plan = options.plan(store);
+        self.clone()
+            .without_dropped_variables(options.is_test())
+            .keys(&plan, &foreign_descriptors())
+    }
+
+    pub(crate) fn keys(&self, plan: &RecordingPlan, foreign: &[u32]) -> Result<Keys, BuildError> {
         let RecordingPlan { input, sinks, is_joined, variant, .. } = plan;
         // What a process inherits besides its environment. Reading it costs as much as repeating a small result.
         static INHERITED: OnceLock<([Option<String>; 5], String)> = OnceLock::new();
@@ -33,12 +49,13 @@ impl RecordedCommand {
             )
         });
         let nice = rustix::process::getpriority_process(None).unwrap_or_default();
-        let bytes = codec::encode(
-            KEY,
-            &(self, inherited, limits, nice, input, sinks, is_joined, variant, foreign),
-        );
-        bytes
-            .map(|bytes| Digest::of(&bytes))
-            .map_err(|error| BuildError::new(ErrorKind::Data, error))
+        let key = |command: &Self| {
+            let all = (command, inherited, limits, nice, input, sinks, is_joined, variant, foreign);
+            let bytes = codec::encode(KEY, &all).map_err(|it| BuildError::new(ErrorKind::Data, it));
+            bytes.map(|bytes| Digest::of(&bytes))
+        };
+        let bare = Self { environment: Default::default(), ..self.clone() };
+        // A command that really has no variables has other keys.
+        Ok(Keys { whole: key(self)?, bare: Digest::of(&key(&bare)?.sha256) })
     }
 }

@@ -2,31 +2,83 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use mesh_protocol::codec::{self, Format};
+use mesh_protocol::disclosure::Environment;
 use mesh_protocol::name::Digest;
 use mesh_store::{BuildError, Store, files};
+use parking_lot::Mutex;
 
-use crate::formats::objects::{encode_manifest, read_manifest};
+use super::variables::{ChangedVariables, VariableFingerprints, are_reads_seen};
+use crate::formats::objects::{encode_manifest, internal, read_manifest, read_object};
+use crate::model::fact::Fact;
 use crate::model::manifest::Manifest;
 
 const NAMES: Format = Format { magic: *b"\x89MNAMES\x01", bytes_max: 4096 };
+
+const FINGERPRINTS: Format = Format { magic: *b"\x89MVARS\0\x01", bytes_max: 16 << 20 };
 
 /// The manifests of all commands.
 #[derive(Clone, Debug)]
 pub(crate) struct Manifests {
     /// Directory in which release 0.1.0 listed the manifests of each command. It is only read.
     released: PathBuf,
+    /// The last difference between two environments. The commands of a batch have the same one, and the same programs.
+    changed: Arc<Mutex<ChangedVariables>>,
 }
 
 impl Manifests {
     pub(crate) fn new(home: &Path) -> Self {
-        Self { released: home.join("commands") }
+        Self { released: home.join("commands"), changed: Arc::default() }
     }
 
     /// Returns the earlier result of a command that it would have again.
     pub(crate) fn find(&self, store: &Store, command: Digest) -> Option<Manifest> {
         self.all(store, command).find(|manifest| manifest.holds(store))
+    }
+
+    /// Returns a result that a command had with other values of variables that it did not read. `bare` is its key
+    /// without an environment.
+    pub(crate) fn find_with_other_variables(
+        &self,
+        store: &Store,
+        bare: Digest,
+        environment: &Environment,
+    ) -> Option<Manifest> {
+        let earlier = store.results(bare).into_iter().filter_map(|name| read_manifest(store, name));
+        let is_alike = |manifest: &Manifest| {
+            let (_, values) = manifest.environment()?;
+            let changed = VariableFingerprints::of(environment).since(&read_object(
+                store,
+                FINGERPRINTS,
+                values,
+            )?);
+            let mut known = self.changed.lock();
+            if known.names != changed.names {
+                *known = changed;
+            }
+            Some(known.are_unread_in(&manifest.all_observed(store)?))
+        };
+        earlier.filter(|it| it.holds(store)).find(|it| is_alike(it) == Some(true))
+    }
+
+    /// Notes the environment in a new result, if its reads of variables were seen. [`Self::add`] then also lists it
+    /// under the key `bare`.
+    pub(crate) fn note_environment(
+        store: &Store,
+        manifest: &mut Manifest,
+        environment: &Environment,
+        bare: Digest,
+    ) -> Result<(), BuildError> {
+        let facts = &mut manifest.observed.facts;
+        // Another member may have reported one.
+        facts.retain(|fact| !matches!(fact, Fact::Environment(..)));
+        if are_reads_seen(facts) {
+            let values = codec::encode(FINGERPRINTS, &VariableFingerprints::of(environment));
+            facts.insert(Fact::Environment(bare, store.put_bytes(&values.map_err(internal)?)?));
+        }
+        Ok(())
     }
 
     /// Returns the earlier results of a command, the latest first.
@@ -63,15 +115,22 @@ impl Manifests {
                 break;
             }
         }
-        Ok(store.add_result(command, store.put_bytes(&bytes)?)?)
+        let name = store.put_bytes(&bytes)?;
+        if let Some((bare, _)) = manifest.environment() {
+            store.add_result(bare, name)?;
+        }
+        Ok(store.add_result(command, name)?)
     }
 
     /// Removes the results of a command, and returns their number.
     pub(crate) fn forget(&self, store: &Store, command: Digest) -> Result<usize, BuildError> {
-        let count = self.all(store, command).count();
-        // The empty object is no manifest. It hides the list of release 0.1.0.
-        store.set_results(command, &[store.put_bytes(&[])?])?;
-        Ok(count)
+        let all = Vec::from_iter(self.all(store, command));
+        let bare = all.iter().find_map(Manifest::environment).map(|(bare, _)| bare);
+        for key in bare.into_iter().chain([command]) {
+            // The empty object is no manifest. It hides the list of release 0.1.0.
+            store.set_results(key, &[store.put_bytes(&[])?])?;
+        }
+        Ok(all.len())
     }
 
     fn released_names(&self, command: Digest) -> Vec<Digest> {
@@ -79,6 +138,16 @@ impl Manifests {
         let path = self.released.join(&name[..2]).join(&name[2..]);
         let bytes = files::read(&path, NAMES.bytes_max).unwrap_or_default();
         codec::decode(NAMES, &bytes).unwrap_or_default()
+    }
+}
+
+impl Manifest {
+    /// Returns the key of its command without an environment, and the fingerprints of that, if they are noted.
+    fn environment(&self) -> Option<(Digest, Digest)> {
+        self.observed.facts.iter().find_map(|fact| match fact {
+            Fact::Environment(bare, values) => Some((*bare, *values)),
+            _ => None,
+        })
     }
 }
 

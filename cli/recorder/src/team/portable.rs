@@ -270,6 +270,9 @@ impl Context<'_> {
                 Fact::Ran(_)
                 | Fact::Probed
                 | Fact::Script(_)
+                | Fact::VariablesSeen
+                | Fact::AnyVariable
+                | Fact::Environment(..)
                 | Fact::Wrote(_)
                 | Fact::Finding(_) => {}
                 Fact::Word(path) => {

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use mesh_protocol::disclosure::{is_of_session, leads_to_service};
 use mesh_protocol::name::{Digest, ValueName};
-use mesh_recorder::{InputChecker, Inputs, RecordOptions, RecordedCommand, Role, Unshared};
+use mesh_recorder::{
+    InputChecker, Inputs, RecordOptions, RecordedCommand, Role, Unshared, VariableFingerprints,
+};
 use mesh_store::{BuildError, Store, files};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -35,6 +37,9 @@ pub(super) struct Record {
     key: Option<Digest>,
     /// Digest of the environment and of all else that its commands inherit.
     pub(super) surroundings: Option<Digest>,
+    /// The same without the environment, and the fingerprints of that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    variables: Option<(Digest, VariableFingerprints)>,
     pub(super) tests: Vec<Test>,
     /// Inputs and duration of the command that listed them.
     pub(super) listing: Option<Inputs>,
@@ -108,11 +113,22 @@ impl Record {
             leads_to_service(&name)
         });
         let options = RecordOptions { role: Role::Test, ..RecordOptions::default() };
-        let surroundings = command.key_of_many(store, options)?;
-        if record.surroundings.replace(surroundings) != Some(surroundings) {
-            record.listing = None;
+        let keys = command.keys_of_many(store, options)?;
+        let now = VariableFingerprints::of(&command.without_dropped_variables(true).environment);
+        let before = record.variables.replace((keys.bare, now.clone()));
+        if record.surroundings.replace(keys.whole) != Some(keys.whole) {
+            let before = before.filter(|(bare, _)| *bare == keys.bare);
+            let mut changed = before.map(|(_, before)| now.since(&before));
+            let mut holds = |inputs: &Inputs| {
+                changed.as_mut().is_some_and(|it| it.are_unread_by(store, inputs))
+            };
+            record.listing.take_if(|inputs| !holds(inputs));
             record.shared.clear();
-            record.runs.values_mut().for_each(|run| run.inputs = Err(Rerun::OtherSurroundings));
+            for run in record.runs.values_mut() {
+                if !run.inputs.as_ref().is_ok_and(&mut holds) {
+                    run.inputs = Err(Rerun::OtherSurroundings);
+                }
+            }
         }
         Ok(record)
     }
