@@ -127,9 +127,21 @@ class Executor(concurrent.futures.Executor):
         return call.future
 
     def map(
-        self, function: Callable[..., Result], *iterables: Iterable[Any], timeout: Optional[float] = None, chunksize: int = 1
+        self,
+        function: Callable[..., Result],
+        *iterables: Iterable[Any],
+        timeout: Optional[float] = None,
+        chunksize: int = 1,
+        buffersize: Optional[int] = None,
     ) -> Iterator[Result]:
-        """As `mesh.map`. `timeout` limits the time until a result, in seconds; mesh chooses the size of chunks."""
+        """As `mesh.map`. `timeout` limits the time until a result, in seconds; mesh chooses the size of chunks.
+
+        `buffersize` limits the calls whose results were not taken yet, and needs Python 3.14.
+        """
+        if buffersize is not None:
+            limited: Any = super().map
+            results: Iterator[Result] = limited(function, *iterables, timeout=timeout, buffersize=buffersize)
+            return results
         until = None if timeout is None else time.monotonic() + timeout
         return _results(self._submit(function, [(arguments, {}) for arguments in zip(*iterables)]), until)
 

@@ -35,15 +35,23 @@ def compile_tree(directory: str, target: str) -> None:
             if os.path.exists(compiled):
                 os.unlink(compiled)
             with open(compiled, "xb") as file:
-                # Flag 1: the hash of the source is valid without a check. Version 2 of the format has no
-                # references, which depend on what else is in memory.
+                # Flag 1: the hash of the source is valid without a check.
                 file.write(importlib.util.MAGIC_NUMBER + (1).to_bytes(4, "little"))
-                file.write(importlib.util.source_hash(source) + marshal.dumps(code, 2))
+                file.write(importlib.util.source_hash(source) + stable_bytes(code))
             written.add(os.path.basename(compiled))
         cache = os.path.join(current, "__pycache__")
         for name in os.listdir(cache) if os.path.isdir(cache) else ():
             if name not in written:
                 os.unlink(os.path.join(cache, name))
+
+
+def stable_bytes(code: types.CodeType) -> bytes:
+    """Returns the bytes of some code. Those of later versions of the format depend on what else refers to its parts."""
+    try:
+        return marshal.dumps(code, 2)
+    except ValueError:
+        # Since Python 3.14, a slice can be a constant. Nothing else refers to the parts of a fresh copy.
+        return marshal.dumps(marshal.loads(marshal.dumps(code)))
 
 
 def compiled_code(source: bytes, path: str) -> Optional[types.CodeType]:

@@ -1,6 +1,7 @@
 """Functions run in sandboxes, and their results are remembered."""
 
 import concurrent.futures
+import ctypes
 import dataclasses
 import functools
 import importlib
@@ -241,10 +242,17 @@ next(results)
 
 def test_mesh_ends_with_the_program():
     with subprocess.Popen([sys.executable, "-c", PROGRAM], stdout=subprocess.PIPE) as program:
-        process = os.pidfd_open(int(program.stdout.readline()))
+        # The builds of conda-forge lack `os.pidfd_open`.
+        process = ctypes.CDLL(None).syscall(434, int(program.stdout.readline()), 0)
         program.kill()
     assert select.select([process], [], [], 60)[0]
     os.close(process)
+
+
+@pytest.mark.parametrize("size", [None, 2] if sys.version_info >= (3, 14) else [None])
+def test_slices_and_a_buffer_of_results(size):
+    with mesh.Executor() as executor:
+        assert list(executor.map(lambda text: text[1:], ["ab", "cd", "ef"], buffersize=size)) == ["b", "d", "f"]
 
 
 def test_ctrl_c_cancels_the_calls_of_an_executor():

@@ -8,12 +8,14 @@ use mesh_frontend::Tool;
 use super::generators::is_generator;
 use super::kinds;
 
-/// Files by which runtimes choose their instructions, the size of their memory and the kind of their sockets. They do
+/// Files by which runtimes choose their instructions, their threads, the size of their memory and the kind of their sockets. They do
 /// so in every start, and print nothing of it by themselves.
 const RUNTIME_SETTINGS: &[(&str, &[&str])] = &[
     ("/proc/cgroups", &["java", "javac"]),
     ("/proc/cpuinfo", &["ctest", "java", "javac"]),
-    ("/proc/meminfo", &["ctest", "java", "javac", "node"]),
+    ("/proc/meminfo", &["ctest", "java", "javac", "node", "sort"]),
+    // gnulib looks there for the quota of processor time.
+    ("/proc/mounts", &["make", "msgmerge", "sort"]),
     ("/proc/net/if_inet6", &["java", "javac"]),
     ("/proc/version_signature", &["cmake", "ctest", "node"]),
 ];

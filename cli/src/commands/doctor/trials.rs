@@ -42,7 +42,12 @@ pub(super) fn run(has_cc: bool) -> Vec<Check> {
         check(THUNK, place.thunk(), THUNK_HINT),
         check("a remembered command", place.command(), COMMAND_HINT),
     ];
-    checks.extend(has_cc.then(|| check("a repeated build", place.build(), BUILD_HINT)));
+    if has_cc {
+        let compiled = place.build("the compiler", &["-c", "main.c"], "main.o");
+        let linked =
+            compiled.and_then(|_| place.build("the linker", &["main.o", "-o", "main"], "main"));
+        checks.push(check("a repeated build", linked, BUILD_HINT));
+    }
     checks
 }
 
@@ -88,6 +93,7 @@ impl Place {
             if settings.exists() {
                 fs::copy(&settings, place.path("home/config.toml"))?;
             }
+            fs::write(place.path("project/main.c"), "int main(void) { return 0; }\n")?;
             fs::write(place.path("project/a.c"), "int a;\n")
         };
         fill().map_err(CliError::io(place.directory.path()))?;
@@ -119,19 +125,20 @@ impl Place {
         }
     }
 
-    fn build(&self) -> Outcome {
+    fn build(&self, tool: &str, arguments: &[&str], output: &str) -> Outcome {
         let options = ["build", "--local", "--quiet=false", "--root", ".", "--report", "-"];
-        let words = [&options[..], &["--", "cc", "-c", "a.c"]].concat();
+        let words = [&options[..], &["--", "cc"], arguments].concat();
         self.mesh(&words)?;
-        fs::remove_file(self.path("project/a.o")).map_err(|error| format!("a.o: {error}"))?;
+        fs::remove_file(self.path("project").join(output))
+            .map_err(|error| format!("{output}: {error}"))?;
         let second = self.mesh(&words)?;
         let report: Value = serde_json::from_slice(&second.stdout).unwrap_or_default();
         match (report["reused"] == 1, report["watched_reused"] == 1) {
             (true, _) => Ok("is reused".to_owned()),
             (_, true) => Ok("is reused, on this machine only".to_owned()),
             _ => Err(report["local"][0]["reason"].as_str().map_or_else(
-                || "mesh has not seen the call of the compiler".to_owned(),
-                |reason| format!("the compiler ran again: {reason}"),
+                || format!("mesh has not seen the call of {tool}"),
+                |reason| format!("{tool} ran again: {reason}"),
             )),
         }
     }

@@ -171,6 +171,13 @@ fn linkers(
             }
         }
     }
+    // Debian's driver also prefers such a name in `PATH`. collect2 then starts the plain one.
+    if kind == CompilerKind::Gcc
+        && !linker.ends_with(&name)
+        && context.find_program(&name).is_some()
+    {
+        require_found(context, &name)?;
+    }
     let specs = |flag: &String| {
         [
             ("-fopenmp", "libgomp.spec"),
