@@ -3,6 +3,6 @@
 FROM scratch
 COPY mesh /usr/bin/mesh
 WORKDIR /tmp
-ENV PATH=/usr/bin MESH_HOME=/tmp/mesh MESH_ENGINE=auto
+ENV PATH=/usr/bin MESH_HOME=/tmp/mesh MESH_ENGINE=any
 ENTRYPOINT ["/usr/bin/mesh"]
 CMD ["join", "--ephemeral"]

@@ -2,6 +2,9 @@
 # This command creates the ticket, and replaces it before it expires or is used up; running pods are not affected:
 #   kubectl create secret generic mesh --from-literal=ticket="$(mesh invite --role worker --uses 4096 --expires 365d)" \
 #     --dry-run=client --output=yaml | kubectl apply -f -
+# The pods meet the standard `restricted`, so they get work only from members with `mesh join --min-isolation mapped`.
+# Where `baseline` is enough, this securityContext isolates thunks, and serves all members:
+# {allowPrivilegeEscalation: false, capabilities: {add: [SYS_CHROOT]}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -32,9 +35,13 @@ spec:
           terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
-            capabilities:
-              # CRI-O does not grant it by default.
-              add: [SYS_CHROOT]
+            capabilities: {drop: [ALL]}
+            runAsNonRoot: true
+            runAsUser: 1000
+            readOnlyRootFilesystem: true
+            seccompProfile: {type: RuntimeDefault}
+          volumeMounts: [{name: tmp, mountPath: /tmp}]
+      volumes: [{name: tmp, emptyDir: {}}]
 ---
 apiVersion: keda.sh/v1alpha1
 kind: ScaledObject

@@ -96,7 +96,11 @@ fn print_hint(hint: Option<String>) {
 /// Returns the command line. Lambda starts a custom runtime as `bootstrap`, with no arguments that matter.
 fn words() -> Vec<OsString> {
     let words: Vec<OsString> = std::env::args_os().collect();
-    match words.first().is_some_and(|name| Path::new(name).ends_with("bootstrap")) {
+    // It starts the image with the command of a worker, unless the function names another one.
+    let is_image = words.get(1..).is_some_and(|rest| rest == ["join", "--ephemeral"])
+        && std::env::var_os("AWS_LAMBDA_RUNTIME_API").is_some()
+        && std::env::var_os("MESH_TICKET").is_none();
+    match is_image || words.first().is_some_and(|name| Path::new(name).ends_with("bootstrap")) {
         true => vec!["mesh".into(), "function".into()],
         false => words,
     }

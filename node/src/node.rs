@@ -125,6 +125,7 @@ impl NodeOptions {
             has_idle_guests: self.slots > 0 && (self.owner.has_idle_guests || self.only_when_idle),
             ready: self.slots,
             engine: self.engine,
+            is_temporary: self.only_works,
             huge_pages: self.huge_pages,
             ..SandboxOptions::default()
         }
@@ -225,7 +226,7 @@ impl Node {
         let standing = membership.standing_file();
         let profile = Profile {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            // The protocol has no weaker level. A node without an engine claims nothing.
+            // A node without an engine claims nothing.
             isolation: engine.isolation().unwrap_or(Isolation::Bare),
             devices: engine.working().map(|it| it.devices().counts(&store)).unwrap_or_default(),
         };
@@ -544,7 +545,11 @@ fn notes_on(engine: &BestEngine) -> Vec<String> {
     let chosen =
         chosen.map(|it| format!("thunks run with the isolation `{it}` instead of `sandbox`"));
     let devices = engine.working().into_iter().flat_map(|it| it.devices().notes.iter().cloned());
-    engine.fallback_note().or(chosen).into_iter().chain(devices).collect()
+    let weak = engine.isolation().filter(|it| *it < Isolation::Container);
+    let weak = weak.map(|it| {
+        format!("only members that have joined with --min-isolation {it} send thunks here")
+    });
+    engine.fallback_note().or(chosen).into_iter().chain(weak).chain(devices).collect()
 }
 
 /// Publishes the objects and reductions that other processes add to the store, or added before this

@@ -117,11 +117,13 @@ pub(crate) struct JoinArgs {
 }
 
 /// Values of `--engine`.
-pub(crate) const ENGINES: [(&str, EngineChoice); 4] = [
+pub(crate) const ENGINES: [(&str, EngineChoice); 6] = [
     ("sandbox", EngineChoice::Only(Isolation::Sandbox)),
     ("container", EngineChoice::Only(Isolation::Container)),
     ("bare", EngineChoice::Only(Isolation::Bare)),
+    ("mapped", EngineChoice::Only(Isolation::Mapped)),
     ("auto", EngineChoice::Auto),
+    ("any", EngineChoice::Any),
 ];
 
 fn describe_engine(engine: EngineChoice) -> &'static str {
@@ -131,6 +133,10 @@ fn describe_engine(engine: EngineChoice) -> &'static str {
             "A root, a user and Landlock for each thunk; for root in a container"
         }
         EngineChoice::Only(Isolation::Bare) => "A root and a user for each thunk, without Landlock",
+        EngineChoice::Only(Isolation::Mapped) => {
+            "No protection, only mapped paths; for temporary workers inside the walls of a platform"
+        }
+        EngineChoice::Any => "On a temporary worker, the best one that works; otherwise auto",
         EngineChoice::Auto => {
             "sandbox, or else container; without both, this machine runs no thunks"
         }

@@ -79,7 +79,7 @@ fn checked_root(root: Option<PathBuf>) -> Result<Option<PathBuf>, CliError> {
 pub(crate) fn serve_calls(args: &ServeCallsArgs) -> Result<u8, CliError> {
     let Some((service, _lock)) = tool_call::claim(&args.root)? else { return Ok(exit::SUCCESS) };
     // Fails only for the leader of a session, which already has its own.
-    let _ = rustix::process::setsid();
+    let _ = mesh_watch::process::create_session();
     let config = Config::of_home()?.with_project(&args.root)?;
     let mut settings = BuildSettings::of(&config, BuildFlags::default());
     // Callers could not show the error, and wait for this process.

@@ -147,7 +147,7 @@ impl Starter {
     pub(crate) fn new(detached: bool) -> Self {
         if detached {
             // Fails only for the leader of a session, which already has its own.
-            let _ = rustix::process::setsid();
+            let _ = mesh_watch::process::create_session();
         }
         Self { waits: detached }
     }

@@ -14,8 +14,9 @@ use mesh_protocol::thunk::Isolation;
 use serde::Serialize;
 use tempfile::{NamedTempFile, TempDir};
 
+use crate::config::home::TEMPORARY_LOCK as LOCK;
+
 const PREFIX: &str = "mesh-node-";
-const LOCK: &str = "temporary.lock";
 
 /// Maximum number of receipts in a report. The response of a function may have 6 MB.
 const RECEIPTS_MAX: usize = 1000;
@@ -99,6 +100,7 @@ impl LifeReport {
                     EndReason::Idle => "idle",
                     EndReason::Lifetime => "lifetime",
                     EndReason::Dismissed => "dismissed",
+                    EndReason::Removed => "removed",
                 });
             }
             _ => {}

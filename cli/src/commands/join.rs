@@ -324,6 +324,7 @@ fn text(notice: &NodeNotice, is_detached: bool, stop: &str) -> Option<String> {
         NodeNotice::Ending(EndReason::Dismissed) => {
             "the member that issued the ticket no longer needs this node".to_owned()
         }
+        NodeNotice::Ending(EndReason::Removed) => "the program of this node was removed".to_owned(),
         NodeNotice::Ending(EndReason::Idle) => {
             "nothing to do for as long as --idle-exit allows".to_owned()
         }

@@ -51,7 +51,7 @@ pub(super) fn connected_workers() -> Result<Vec<MemberInfo>, CliError> {
 /// Returns true if a connected member runs thunks. One that cannot isolate advertises the level `bare`.
 pub(super) fn has_isolating_worker() -> bool {
     let isolates =
-        |it: &MemberInfo| it.profile.as_ref().is_none_or(|it| it.isolation > Isolation::Bare);
+        |it: &MemberInfo| it.profile.as_ref().is_none_or(|it| it.isolation != Isolation::Bare);
     connected_workers().is_ok_and(|workers| workers.iter().any(isolates))
 }
 

@@ -10,6 +10,7 @@ use mesh_sandbox::{SandboxOptions, huge_pages};
 use mesh_supervisor::ExecutionResources;
 
 use super::file::Config;
+use super::home;
 use super::setting::{Origin, Row, Setting};
 use super::table::{
     BuildSettings, JoinSettings, LISTEN, MachineSettings, SendSettings, StoreSettings,
@@ -205,6 +206,7 @@ impl BuildSettings {
         SandboxOptions {
             files_bytes: self.files_bytes.value,
             engine: self.engine.value,
+            is_temporary: home::is_temporary(),
             huge_pages: self.huge_pages.value && huge_pages::are_available(),
             ..SandboxOptions::default()
         }

@@ -24,6 +24,14 @@ pub(crate) fn directory_with(
     }
 }
 
+/// File that marks a home which is removed with its process, and that this process has locked.
+pub(crate) const TEMPORARY_LOCK: &str = "temporary.lock";
+
+/// Returns true in an invocation of `mesh function`, whose home is removed afterwards.
+pub(crate) fn is_temporary() -> bool {
+    variable("MESH_HOME").is_some_and(|home| home.join(TEMPORARY_LOCK).exists())
+}
+
 /// Returns the directory in which the node saves submitted jobs.
 pub(crate) fn jobs_directory() -> Result<PathBuf, CliError> {
     Ok(directory()?.join(mesh_node::submissions::DIRECTORY))

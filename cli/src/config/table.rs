@@ -52,7 +52,7 @@ section! {
         default: EngineChoice::Auto,
         page: [
             "`--engine` of `join`, variable `MESH_ENGINE`",
-            r#"[a level of isolation](elastic.md#isolation), or `"auto"`"#,
+            r#"[a level of isolation](elastic.md#isolation), `"auto"` or `"any"`"#,
             r#"`"auto"`: [the best one that works](../install.md#engines)"#,
         ],
     }
@@ -148,7 +148,7 @@ section! {
     "min-isolation" => min_isolation: IsolationLevel {
         given: flag(args.min_isolation),
         default: node.min_isolation,
-        page: ["`--min-isolation`", r#"`"sandbox"`, `"container"` or `"bare"`"#, r#"`"container"`"#],
+        page: ["`--min-isolation`", r#"`"sandbox"`, `"container"`, `"bare"` or `"mapped"`"#, r#"`"container"`"#],
     }
     "announce" => announce: Announce {
         given: list_flag(&args.reach.announce),

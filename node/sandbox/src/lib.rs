@@ -177,6 +177,11 @@ pub enum EngineError {
     /// No engine works on this machine.
     #[error("no other member ran it, and this machine cannot isolate thunks; see `mesh doctor`")]
     NoIsolation,
+    /// Paths would be mapped on a machine whose key and store have to last.
+    #[error(
+        "the engine `mapped` protects nothing, so it runs only in `mesh function` and on a worker of `mesh join --ephemeral`"
+    )]
+    NotTemporary,
     /// One sandbox could not be built.
     #[error("a sandbox could not be built: cannot {0}")]
     Build(#[source] BoxError),
@@ -204,7 +209,7 @@ pub enum EngineError {
     /// The thunk demands more isolation than the engine has.
     #[error("it demands the isolation `{0}`, which this machine does not have")]
     Isolation(Isolation),
-    /// The job did something that the container engine cannot answer as a sandbox does.
+    /// The job did something that a weaker engine cannot answer as a sandbox does.
     #[error("it needs a sandbox instead of a container, because it {0}")]
     NeedsSandbox(String),
     /// The thunk demands devices that the engine does not have.

@@ -21,6 +21,9 @@ const IDLE_CHECK_MIN: Duration = Duration::from_millis(10);
 /// Time without a transfer after which requesters are assumed to have the outputs of all receipts.
 const TRANSFER_PAUSE: Duration = Duration::from_millis(250);
 
+/// Interval at which a node looks for its program. An upgrade removes that for a moment, so it has to be missing twice.
+const PROGRAM_CHECK: Duration = Duration::from_secs(3);
+
 /// Limits of a node's life.
 #[derive(Clone, Copy, Debug)]
 pub struct Lifetime {
@@ -43,6 +46,8 @@ pub enum EndReason {
     Lifetime,
     /// The issuer of its ticket no longer needs it.
     Dismissed,
+    /// Its program is no longer installed, so that its owner could not stop it.
+    Removed,
 }
 
 /// Watches for everything that ends a node.
@@ -54,6 +59,34 @@ pub(super) struct Shutdown {
     started: Instant,
     last_work: Option<Instant>,
     sent_bytes: u64,
+    program: Program,
+}
+
+/// The file from which the node was started.
+struct Program {
+    path: Option<PathBuf>,
+    next_check: Instant,
+    was_missing: bool,
+}
+
+impl Program {
+    fn new() -> Self {
+        let path = std::env::current_exe().ok().filter(|path| path.exists());
+        Self { path, next_check: Instant::now() + PROGRAM_CHECK, was_missing: false }
+    }
+
+    /// Waits until it is gone. Cancel-safe.
+    async fn wait_for_removal(&mut self) {
+        loop {
+            sleep_until(self.path.is_some().then_some(self.next_check)).await;
+            self.next_check = Instant::now() + PROGRAM_CHECK;
+            let is_missing =
+                self.path.as_ref().is_some_and(|it| matches!(it.try_exists(), Ok(false)));
+            if std::mem::replace(&mut self.was_missing, is_missing) && is_missing {
+                return;
+            }
+        }
+    }
 }
 
 impl Shutdown {
@@ -74,6 +107,7 @@ impl Shutdown {
             started: Instant::now(),
             last_work: None,
             sent_bytes: 0,
+            program: Program::new(),
         })
     }
 
@@ -111,6 +145,7 @@ impl Shutdown {
                 _ = self.terminate.recv() => return EndReason::Stopped,
                 Some(()) = self.requests.recv() => return EndReason::Stopped,
                 () = node.swarm().wait_for_dismissal() => return EndReason::Dismissed,
+                () = self.program.wait_for_removal() => return EndReason::Removed,
                 () = sleep_until(last_claim) => return EndReason::Lifetime,
                 () = sleep_until(check) => {}
             }

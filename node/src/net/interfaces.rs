@@ -1,7 +1,7 @@
 //! The network interfaces of this machine.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,6 +9,8 @@ use if_addrs::{IfAddr, Interface};
 use libp2p::Multiaddr;
 use mesh_protocol::reach::addresses::LocalAddress;
 use parking_lot::Mutex;
+use rustix::net::netlink::SocketAddrNetlink;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, socket_with};
 
 use super::multiaddrs::ip_of;
 
@@ -37,6 +39,21 @@ impl Interfaces {
     pub(super) fn forget(&self) {
         *self.0.lock() = None;
     }
+}
+
+/// Returns true if the kernel reports changes of addresses (rtnetlink(7)). gVisor and some functions refuse that.
+pub(super) fn can_be_watched() -> bool {
+    let groups = (libc::RTMGRP_IPV4_IFADDR | libc::RTMGRP_IPV6_IFADDR) as u32;
+    let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, None);
+    socket.and_then(|socket| bind(socket, &SocketAddrNetlink::new(0, groups))).is_ok()
+}
+
+/// Returns the addresses that a wildcard stands for now. Where a sandbox hides them, that is the loopback.
+pub(super) fn addresses_like(wildcard: IpAddr) -> BTreeSet<IpAddr> {
+    let all =
+        if_addrs::get_if_addrs().unwrap_or_default().into_iter().filter(|it| !it.is_link_local());
+    let all = all.map(|it| it.ip()).chain([Ipv4Addr::LOCALHOST.into()]);
+    all.filter(|it| it.is_ipv4() == wildcard.is_ipv4()).collect()
 }
 
 impl Snapshot {

@@ -3,7 +3,7 @@
 //! They have a `main` of their own, because the engine starts this program again as its launcher, and `main`
 //! has to check for that first. `user::` runs a case as an ordinary user (as `nobody` if the tests run as root).
 //! `root::` runs it as root, and `container::` with the container engine; both are skipped unless the tests run as
-//! root. Each case has a process of its own, so that it can count its children.
+//! root. `mapped::` runs it as an ordinary user with mapped paths. Each case has a process of its own, so that it can count its children.
 #![allow(missing_docs, clippy::unwrap_used)]
 
 mod container;
@@ -11,6 +11,7 @@ mod hostile;
 mod huge_pages;
 mod inputs;
 mod isolation;
+mod mapped;
 mod mesh;
 mod outputs;
 mod termination;
@@ -48,7 +49,8 @@ fn main() {
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [termination::VICTIM] => return termination::be_the_victim(),
         [CASE, wanted] => {
-            let case = cases.iter().chain(container::CASES).find(|(name, _)| *name == wanted);
+            let mut all = cases.iter().chain(container::CASES).chain(mapped::CASES);
+            let case = all.find(|(name, _)| *name == wanted);
             return case.expect("a case of that name").1();
         }
         _ => {}
@@ -59,6 +61,11 @@ fn main() {
     for &(name, _) in shared.chain(container::CASES) {
         let contained = move || run(name, None, Isolation::Container);
         trials.push(Trial::test(format!("container::{name}"), contained).with_ignored_flag(!root));
+    }
+    let shared = cases.iter().filter(|(name, _)| mapped::shares(name));
+    for &(name, _) in shared.chain(mapped::CASES).filter(|_| cfg!(target_arch = "x86_64")) {
+        let mapped = move || run(name, root.then_some(NOBODY), Isolation::Mapped);
+        trials.push(Trial::test(format!("mapped::{name}"), mapped));
     }
     for (name, _) in cases {
         let as_root = move || run(name, None, Isolation::Sandbox);

@@ -61,6 +61,16 @@ impl ResourceClass {
         }
     }
 
+    /// Returns the class as an offer has it. Every release reads offers, so `Bare` there also stands for `Mapped`.
+    pub fn offered(self) -> Self {
+        Self { isolation: self.isolation.max(Isolation::Bare), ..self }
+    }
+
+    /// Returns true if a machine may be able to run a class of an offer.
+    pub fn may_fit(&self, machine: &Capabilities) -> bool {
+        self.fits(&Capabilities { isolation: machine.isolation.max(Isolation::Bare), ..*machine })
+    }
+
     /// Returns true if a machine can run the class. The number of cores does not matter: a thunk
     /// that wants more cores than the machine has gets all of them.
     pub fn fits(&self, machine: &Capabilities) -> bool {

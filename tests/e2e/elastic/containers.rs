@@ -47,11 +47,11 @@ impl Podman {
         Some(podman)
     }
 
-    fn environment(&self) -> [(&str, &str); 2] {
+    pub(super) fn environment(&self) -> [(&str, &str); 2] {
         self.environment.each_ref().map(|(name, value)| (*name, value.as_str()))
     }
 
-    fn script(&self, text: &str) -> Command {
+    pub(super) fn script(&self, text: &str) -> Command {
         let mut command = script(&self.home, self.home.home(), text);
         command.envs(self.environment());
         command

@@ -17,7 +17,7 @@ struct Function {
     directory: tempfile::TempDir,
 }
 
-fn emulator(name: &str) -> Option<PathBuf> {
+pub(super) fn emulator(name: &str) -> Option<PathBuf> {
     let path = target().join("emulators").join(name);
     if !path.exists() {
         skip::missing(format_args!("{name} is not installed: run tests/prepare/emulators"));

@@ -198,7 +198,7 @@ fn kubernetes_admits_the_pods_or_the_burst_reports_why_not() {
     let _worker = plane.spawn(&format!("env MESH_TICKET={ticket} mesh {words}"));
     plane.wait_for("mesh peers | grep 'connected.*burst-'");
 
-    plane.namespace("team", ample, "baseline");
+    plane.namespace("team", ample, "restricted");
     let template = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/package/kubernetes.yaml");
     let create_ticket = format!("sed -n 's/^#   //p' '{template}' | sh -e");
     plane.ok(&format!(
@@ -206,4 +206,10 @@ fn kubernetes_admits_the_pods_or_the_burst_reports_why_not() {
          sed '/^---/,$d' '{template}' | kubectl apply -f -"
     ));
     plane.new_pod("team");
+
+    plane.namespace("walled", ample, "restricted");
+    plane.ok("echo 'join.min-isolation = \"mapped\"' > \"$MESH_HOME/config.toml\"");
+    let _burst = plane.burst("walled");
+    let pod = plane.new_pod("walled");
+    assert_eq!(pod["spec"]["containers"][0]["securityContext"]["runAsNonRoot"], true);
 }

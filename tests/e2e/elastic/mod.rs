@@ -9,6 +9,7 @@ mod images;
 mod invocations;
 mod kubernetes;
 mod platforms;
+mod walled;
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::{TcpListener, UdpSocket};

@@ -45,3 +45,19 @@ fn a_node_that_cannot_listen_names_the_reason() {
         assert!(failed.stderr.contains(&wanted), "{failed:?}");
     }
 }
+
+#[test]
+fn a_node_ends_when_its_program_is_removed() {
+    let home = MeshHome::new();
+    home.ok(["init"]);
+    let place = tempfile::tempdir_in(mesh_tests::target()).unwrap();
+    let program = place.path().join("mesh");
+    std::fs::hard_link(mesh_tests::binary(), &program).unwrap();
+    let mut join = std::process::Command::new(&program);
+    join.args(["--with-parent", "join", "--no-mdns", "--listen", "/ip4/127.0.0.1/tcp/0"]);
+    let mut node = NodeProcess::start(join.env("MESH_HOME", home.home()));
+    node.wait_for_line("listening on");
+    std::fs::remove_file(program).unwrap();
+    let ended = node.wait();
+    assert!(ended.code == Some(0) && ended.stderr.contains("was removed"), "{ended:?}");
+}

@@ -4,7 +4,9 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
-use mesh_tests::{MeshHome, NodeProcess, skip};
+use mesh_tests::{MeshHome, NodeProcess, Project, finished, skip};
+
+use crate::scheduling::leasing::{self, Cluster};
 
 /// A node of another version. It answers each request in its own format, and exits on `SIGTERM`.
 const OTHER: &str = r"
@@ -84,8 +86,7 @@ fn patched(mesh: &MeshHome, old: &str, new: &str) -> Command {
 
 #[test]
 fn nodes_of_two_versions_work_together_or_say_which_to_upgrade() {
-    let (cluster, other) =
-        (crate::scheduling::leasing::Cluster::with(0, "worker"), MeshHome::new());
+    let (cluster, other) = (Cluster::with(0, "worker"), MeshHome::new());
     let desk = cluster.home();
     let ticket = desk.ok(["invite", "--role", "worker", "--uses", "3"]);
     for (version, advice) in [(r"\x01", "upgrade mesh on this machine"), (r"\x7f", "older version")]
@@ -104,4 +105,41 @@ fn nodes_of_two_versions_work_together_or_say_which_to_upgrade() {
     assert_eq!(desk.ok(["run", "--remote-only", "-i", "/bin/sh", "--", "echo", "hi"]), "hi");
     assert!(desk.ok(["peers"]).contains(&next));
     worker.interrupt();
+}
+
+#[test]
+fn a_node_of_the_previous_release_works_in_both_directions_beside_mapped_paths() {
+    let old = mesh_tests::target().join("released/mesh");
+    if !old.exists() {
+        return skip::missing("the previous release is not built: run tests/prepare/released");
+    }
+    let mut cluster = Cluster::joined(0, "member", &["--min-isolation", "mapped"]);
+    let (of_old, of_walled) = (MeshHome::new(), MeshHome::new());
+    let old = |words: &[&str]| {
+        let mut command = Command::new(&old);
+        command.arg("--with-parent").args(words).env("MESH_HOME", of_old.home());
+        command
+    };
+    let ticket = cluster.home().ok(["invite", "--uses", "2"]);
+    let join = ["join", &ticket, "--name=old", "--no-mdns", "--listen=/ip4/127.0.0.1/tcp/0"];
+    let mut node = NodeProcess::start(&mut old(&join));
+    node.wait_for_line("desk connected");
+    cluster.requester.1.wait_for_line("old connected");
+    let project = Project::units(4);
+    let build = leasing::start(&project, cluster.home(), &["--slots", "0"], "make -j4 ROUND=1");
+    assert_eq!(leasing::elsewhere(&leasing::end(&project, build).1), (4, 1));
+
+    let _walled = NodeProcess::join(
+        &of_walled,
+        &[&ticket, "--ephemeral", "--engine=mapped", "--name=walled"],
+    );
+    node.wait_for_line("walled connected");
+    let words = ["run", "--remote-only", "-i", "/bin/sh", "--", "sh", "-c", "echo $$"];
+    // Only a sandbox has process numbers of its own.
+    assert_eq!(finished(old(&words).output().unwrap()).ok(), "2");
+    let peers = finished(old(&["peers"]).output().unwrap()).ok();
+    assert!(
+        peers.lines().any(|it| it.starts_with("connected") && it.contains("+mapped")),
+        "{peers}"
+    );
 }

@@ -84,7 +84,7 @@ pub(crate) fn number(report: &Value, key: &str) -> u64 {
 }
 
 /// Returns the number of thunks that other members ran, and the number of these members.
-fn elsewhere(report: &Value) -> (u64, usize) {
+pub(crate) fn elsewhere(report: &Value) -> (u64, usize) {
     let others = report["peers"].as_array().unwrap().iter().filter(|peer| !peer["peer"].is_null());
     let executed: Vec<u64> = others.map(|peer| number(peer, "executed")).collect();
     (executed.iter().sum(), executed.len())

@@ -354,7 +354,8 @@ fn finish(
     spec.stdin = line.stdin.map(Source::Value);
     spec.limits.timeout_ms = line.timeout.map_or(spec.limits.timeout_ms, Span::ms);
     spec.limits.memory_bytes = line.memory_bytes.or(spec.limits.memory_bytes);
-    spec.limits.isolation = line.isolation.unwrap_or(spec.limits.isolation);
+    spec.limits.isolation =
+        line.isolation.map_or(spec.limits.isolation, |it| it.max(Isolation::Bare));
     spec.limits.devices.clone_from(&line.devices);
     let thunk = Thunk::try_from(spec).map_err(|error| LocalReason::Thunk(error.to_string()))?;
     let PlannedThunk { outputs, description, .. } = planned;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mesh_protocol::thunk::Isolation;
 use serde_json::{Value, json};
 
 use super::inquiry::{Obstacle, Obstacles, Question, run_briefly};
-use super::output::with_error;
+use super::output::{to_accept, with_error};
 use super::target::{MEMORY_PER_SLOT, Order, TICKET_VARIABLE, join_arguments, mebibytes, words};
 use crate::args::BurstArgs;
 use crate::commands::image::ARCHITECTURE;
@@ -30,6 +31,18 @@ pub(super) fn job(order: &Order<'_>, args: &BurstArgs) -> String {
     // A quota refuses pods without the requests or limits that it counts.
     let resources =
         json!({"cpu": args.slots.to_string(), "memory": format!("{}Mi", mebibytes(memory))});
+    let security = match order.accepted {
+        // The Pod Security Standard `restricted`.
+        Isolation::Mapped => json!({
+            "allowPrivilegeEscalation": false,
+            "capabilities": {"drop": ["ALL"]},
+            "runAsNonRoot": true,
+            "runAsUser": 1000,
+            "seccompProfile": {"type": "RuntimeDefault"},
+        }),
+        // CRI-O does not grant it by default.
+        _ => json!({"allowPrivilegeEscalation": false, "capabilities": {"add": ["SYS_CHROOT"]}}),
+    };
     let container = json!({
         "name": "worker",
         "image": args.image,
@@ -37,8 +50,7 @@ pub(super) fn job(order: &Order<'_>, args: &BurstArgs) -> String {
         "args": join_arguments(args, Some(&name), Some(of_thunk)),
         "env": [{"name": TICKET_VARIABLE, "value": order.ticket}],
         "resources": {"requests": resources, "limits": resources},
-        // CRI-O does not grant it by default.
-        "securityContext": {"allowPrivilegeEscalation": false, "capabilities": {"add": ["SYS_CHROOT"]}},
+        "securityContext": security,
         "terminationMessagePolicy": "FallbackToLogsOnError",
     });
     let pod = json!({
@@ -119,6 +131,12 @@ fn of_job(warning: &Value) -> Obstacle {
     // The name of the pod differs in each attempt.
     let message = text(&warning["message"]);
     let reason = match message.split_once("is forbidden: ") {
+        Some((_, cause)) if cause.starts_with("violates PodSecurity \"restricted") => {
+            let remedy = to_accept(Isolation::Mapped);
+            format!(
+                "its pod is forbidden: violates PodSecurity `restricted`, which allows only the isolation `mapped`; {remedy}"
+            )
+        }
         Some((_, cause)) => format!("its pod is forbidden: {cause}"),
         None => described(warning),
     };

@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 use mesh_node::control::{MemberInfo, Request};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::burst::WorkerId;
+use mesh_protocol::thunk::Isolation;
 use mesh_protocol::wire::admission::TicketId;
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::inquiry::{Inquiry, Obstacle, Question, run_briefly};
 use super::invocation::{Credentials, Response};
-use super::output::{END_BYTES, Output, printable, with_error};
-use super::target::{Order, StartCommand, TICKET_VARIABLE};
+use super::output::{END_BYTES, Output, printable, to_accept, with_error};
+use super::target::{Order, StartCommand, TICKET_VARIABLE, accepted_isolation};
 use super::{kubernetes, slurm};
 use crate::args::{BurstArgs, Target};
 use crate::commands::{invite, try_node};
@@ -64,6 +65,7 @@ pub(super) struct Launch<'a> {
     /// Workers that have not been reported as ended.
     pub(super) workers: BTreeMap<WorkerId, Worker>,
     ticket: TicketId,
+    accepted: Isolation,
     program: String,
     /// True if the command requests memory although the user has not asked for it.
     has_usual_memory: bool,
@@ -92,10 +94,18 @@ impl<'a> Launch<'a> {
         requests_memory: bool,
     ) -> Result<Self, CliError> {
         let (count, timeout) = (ids.end - ids.start, args.target.start_timeout(args.max_lifetime));
+        let accepted = accepted_isolation()?;
         let ticket = invite::worker_ticket(count as u32, timeout, args.address.as_ref())?;
         let (text, credentials) = (ticket.to_string(), &Credentials::read());
-        let order =
-            Order { name: &name, count, place, ticket: &text, credentials, requests_memory };
+        let order = Order {
+            name: &name,
+            count,
+            place,
+            ticket: &text,
+            credentials,
+            requests_memory,
+            accepted,
+        };
         let (command, ticket) = (order.command(args), ticket.secret.id());
         let program = command.words[0].clone();
         let (child, output) = spawn(&command, &text).map_err(|error| {
@@ -109,6 +119,7 @@ impl<'a> Launch<'a> {
             ids,
             place,
             ticket,
+            accepted,
             program,
             has_usual_memory: requests_memory
                 && args.memory.is_none()
@@ -250,6 +261,16 @@ impl<'a> Launch<'a> {
             let was_connected = worker.is_connected;
             worker.is_connected = member.is_some_and(|it| it.is_connected);
             worker.peer = member.map(|it| it.peer).or(worker.peer);
+            let isolation = member.and_then(|it| Some(it.profile.as_ref()?.isolation));
+            if let Some(weak) =
+                isolation.filter(|it| *it < self.accepted && worker.stopped.is_none())
+            {
+                worker.stopped = Some(Instant::now());
+                news.push(failed(&format!(
+                    "its platform allows only the isolation `{weak}`; {}",
+                    to_accept(weak)
+                )));
+            }
             if worker.is_connected {
                 (worker.obstacle, worker.refused) = (None, None);
             } else if was_connected && member.is_some() {

@@ -135,10 +135,19 @@ fn groups(args: &BurstArgs, workers: Range<WorkerId>) -> Vec<Range<WorkerId>> {
 
 fn print_commands(args: &BurstArgs) -> Result<(), CliError> {
     let (ticket, credentials) = ("TICKET", &Credentials::read().hidden());
+    let accepted = target::accepted_isolation()?;
     groups(args, 0..args.max.into()).into_iter().try_for_each(|Range { start, end }| {
         let (name, place) = (format!("burst-{start}"), start as usize % args.target.places());
         let count = end - start;
-        let order = Order { name: &name, count, place, ticket, credentials, requests_memory: true };
+        let order = Order {
+            name: &name,
+            count,
+            place,
+            ticket,
+            credentials,
+            requests_memory: true,
+            accepted,
+        };
         print_data(order.command(args))
     })
 }

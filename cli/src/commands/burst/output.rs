@@ -7,6 +7,8 @@ use std::process::ExitStatus;
 
 use crate::commands::one_line;
 
+use mesh_protocol::thunk::Isolation;
+
 /// Number of bytes at each end of an output in which a receipt or an error is searched.
 pub(super) const END_BYTES: u64 = 16 << 10;
 
@@ -88,4 +90,11 @@ pub(super) fn printable(reason: &str) -> String {
         line.replace_range(line.floor_char_boundary(REASON_BYTES_MAX).., "…");
     }
     line
+}
+
+/// Returns the way to send thunks to workers with a weak isolation.
+pub(super) fn to_accept(isolation: Isolation) -> String {
+    format!(
+        "to accept that, start the node of this machine with `mesh join --min-isolation {isolation}`"
+    )
 }

@@ -2,14 +2,17 @@
 
 use std::fmt;
 
+use mesh_protocol::thunk::Isolation;
 use mesh_protocol::time::Span;
 
 use super::invocation::{self, Credentials};
 use super::{kubernetes, slurm};
-use crate::args::{BurstArgs, Target};
+use crate::args::{BurstArgs, JoinArgs, Target};
 use crate::commands::ephemeral;
 pub(super) use crate::commands::visit::TICKET_VARIABLE;
 use crate::commands::xargs::line_of;
+use crate::config::{Config, JoinSettings};
+use crate::error::CliError;
 
 /// Memory that a worker requests from a scheduler for each of its cores, in bytes: enough for most compiles of C++.
 pub(super) const MEMORY_PER_SLOT: u64 = 2 << 30;
@@ -24,6 +27,8 @@ pub(super) struct Order<'a> {
     pub(super) credentials: &'a Credentials,
     /// False if Slurm has refused the usual request for memory.
     pub(super) requests_memory: bool,
+    /// Weakest isolation of the workers to which this machine sends thunks.
+    pub(super) accepted: Isolation,
 }
 
 /// A command that starts workers.
@@ -104,6 +109,12 @@ impl Order<'_> {
         };
         StartCommand { words, input }
     }
+}
+
+/// Returns the `min-isolation` with which this machine's node starts.
+pub(super) fn accepted_isolation() -> Result<Isolation, CliError> {
+    let args = JoinArgs::default();
+    Ok(JoinSettings::of(&Config::of_home()?.with_choices(&args)?, &args).min_isolation.value)
 }
 
 /// Returns a command with the options of the user.

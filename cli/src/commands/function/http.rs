@@ -133,7 +133,9 @@ impl Endpoint {
                     json!({ "free": self.invocations.available_permits() }),
                 ));
             }
-            (&Method::POST, "/") => {}
+            // OpenWhisk sends the code of an action first, of which the image needs none.
+            (&Method::POST, "/init") => return Err((StatusCode::OK, json!({ "ok": true }))),
+            (&Method::POST, "/" | "/run") => {}
             _ => return Err(refusal(StatusCode::NOT_FOUND, "use POST / or GET /healthz")),
         }
         if let Some(token) = &self.token {
@@ -151,9 +153,12 @@ impl Endpoint {
         };
         let (arrived, allowed) =
             (Instant::now(), deadline::time_left(self.timeout, request.headers()));
+        let is_activation = request.uri().path() == "/run";
         let event = tokio::time::timeout(BODY_PATIENCE, read_event(request.into_body())).await;
         let event = event.map_err(Failure::invalid).and_then(|read| read);
         let event = event.map_err(|failure| answer(Err(failure)))?;
+        let (event, allowed) =
+            if is_activation { of_activation(&event, allowed) } else { (event, allowed) };
         let (endpoint, (mut sender, receiver)) = (Arc::clone(self), oneshot::channel());
         tokio::spawn(async move {
             let stop = async {
@@ -170,6 +175,16 @@ impl Endpoint {
         });
         Ok(receiver)
     }
+}
+
+/// Returns the event in an activation of OpenWhisk, and the time until its deadline if that is shorter than `allowed`.
+fn of_activation(body: &[u8], allowed: Duration) -> (Bytes, Duration) {
+    let activation: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    let deadline = &activation["deadline"];
+    let deadline = deadline.as_u64().or_else(|| deadline.as_str()?.parse().ok());
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let left = deadline.map_or(allowed, |ms| Duration::from_millis(ms).saturating_sub(now));
+    (activation["value"].to_string().into(), allowed.min(left))
 }
 
 fn heartbeat_interval(request: &Request<Incoming>) -> Option<Duration> {

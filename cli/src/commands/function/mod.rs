@@ -278,7 +278,9 @@ fn command(home: &Path) -> Command {
     let kept =
         [ENGINE_VARIABLE, crate::ui::logging::VARIABLE, mesh_sandbox::devices::PATH_VARIABLE];
     command.arg0("mesh").arg("--with-parent").process_group(0).env_clear();
-    command.env("MESH_HOME", home).env("TMPDIR", home).env(ENGINE_VARIABLE, "auto");
+    // Lambda is a wall. A server may run on any machine, so that its owner has to say so, as the image does.
+    let engine = if std::env::var_os(lambda::API_VARIABLE).is_some() { "any" } else { "auto" };
+    command.env("MESH_HOME", home).env("TMPDIR", home).env(ENGINE_VARIABLE, engine);
     command.envs(kept.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
     command
 }

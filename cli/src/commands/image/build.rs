@@ -106,7 +106,7 @@ fn configuration(layer: Digest) -> Value {
         "config": {
             "Entrypoint": [PROGRAM],
             "Cmd": ["join", "--ephemeral"],
-            "Env": ["PATH=/usr/bin", "MESH_HOME=/tmp/mesh", "MESH_ENGINE=auto"],
+            "Env": ["PATH=/usr/bin", "MESH_HOME=/tmp/mesh", "MESH_ENGINE=any"],
             "Labels": {"org.opencontainers.image.version": env!("CARGO_PKG_VERSION")},
         },
         "rootfs": {"type": "layers", "diff_ids": [digest_text(layer)]},

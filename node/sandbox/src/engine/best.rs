@@ -13,7 +13,7 @@ pub struct BestEngine(Result<SandboxEngine, String>);
 impl BestEngine {
     /// Starts the engine. Fails only if the options name one engine, and that one does not work.
     pub fn start(store: Store, options: SandboxOptions) -> Result<Self, EngineError> {
-        let is_automatic = options.engine == EngineChoice::Auto;
+        let is_automatic = !matches!(options.engine, EngineChoice::Only(_));
         match SandboxEngine::start_or_explain(store, options) {
             Ok(engine) => Ok(Self(Ok(engine))),
             Err(failure) if is_automatic => Ok(Self(Err(failure.of_sandbox))),

@@ -190,6 +190,9 @@ pub(super) struct SandboxSpec {
     pub(super) processes: u64,
     /// True if the program runs at idle priority, in the session of the launcher.
     pub(super) is_idle: bool,
+    /// Path of the job's root, if the init process stays outside of it.
+    #[serde(skip)]
+    pub(super) root: String,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -234,6 +237,19 @@ pub(super) enum MountSpec {
     Processes,
     /// The same for a job with a device, whose driver needs more of `/proc`.
     ProcessesAndDrivers,
+}
+
+impl SandboxSpec {
+    /// Returns the path at which the init process finds a file of the job.
+    pub(super) fn place_of(&self, path: &str) -> String {
+        format!("{}{path}", self.root)
+    }
+}
+
+/// Tells the engine that a job could not start.
+pub(super) fn report(socket: &OwnedFd, error: StepError) {
+    // A send fails only if the engine has cancelled the job.
+    let _ = send(socket, &SandboxEvent::Failed(error), &[]);
 }
 
 fn invalid<E>(_: E) -> Errno {

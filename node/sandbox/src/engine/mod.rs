@@ -7,7 +7,7 @@
 //!
 //! The engine (in the user's program) starts one `launcher`. The launcher creates an `init` process per job,
 //! which builds the file system and becomes the parent of the program. Where namespaces are refused, the
-//! launcher of `container` takes its place.
+//! launcher of `container` takes its place, and where chroot is refused too, that of `mapped`.
 
 mod best;
 mod cgroup;
@@ -18,6 +18,8 @@ mod guests;
 mod init;
 pub(crate) mod ipc;
 mod launcher;
+mod mapped;
+mod merged;
 pub(crate) mod process;
 mod supervise;
 mod warm;
@@ -46,6 +48,7 @@ use self::supervise::cache::CachedStore;
 use self::supervise::{Running, spec};
 use self::warm::{Resting, WarmJob};
 use crate::devices::{self, DeviceEdits, DevicePool};
+use crate::query::has_queries;
 use crate::{BoxError, Engine, EngineError, RunFuture, SandboxJob, StartGate};
 
 /// Isolation that the owner of a machine chooses for its jobs.
@@ -55,6 +58,8 @@ pub enum EngineChoice {
     Only(Isolation),
     /// Sandboxes where they work, and the container engine elsewhere. A [`BestEngine`] can also do without both.
     Auto,
+    /// The strongest isolation that works, however weak. Unless the worker is temporary, the same as [`Self::Auto`].
+    Any,
 }
 
 /// Options and resource limits of all sandboxes of an engine.
@@ -77,6 +82,8 @@ pub struct SandboxOptions {
     pub ready: u32,
     /// Isolation of the jobs.
     pub engine: EngineChoice,
+    /// True if the store and the key of the node are discarded with this process, as [`Isolation::Mapped`] requires.
+    pub is_temporary: bool,
     /// Directories with descriptions of devices.
     pub device_directories: Vec<PathBuf>,
     /// True to give the compilers of build steps [huge pages](crate::huge_pages).
@@ -94,6 +101,7 @@ impl Default for SandboxOptions {
             has_idle_guests: false,
             ready: 0,
             engine: EngineChoice::Auto,
+            is_temporary: false,
             device_directories: devices::directories(),
             huge_pages: false,
         }
@@ -168,36 +176,20 @@ impl SandboxEngine {
             ready,
             isolation,
             // A node must not claim thunks that it cannot run.
-            is_tried: ready > 0 || options.engine == EngineChoice::Auto,
+            is_tried: ready > 0 || !matches!(options.engine, EngineChoice::Only(_)),
             host_files: devices.host_files.clone(),
         };
         let start = |isolation| {
             LauncherHandle::start(&config(isolation)).map(|started| (isolation, started))
         };
-        let ((isolation, (launcher, control_groups)), sandbox_failure) = match options.engine {
-            EngineChoice::Only(isolation) => (start(isolation)?, None),
-            EngineChoice::Auto => match start(Isolation::Sandbox).map_err(StartFailure::from) {
-                Ok(started) => (started, None),
-                Err(first) => match start(Isolation::Container) {
-                    Ok(started) => (started, Some(first.of_sandbox)),
-                    Err(second) => {
-                        let error = match (first.error, second) {
-                            (EngineError::Start(first), EngineError::Start(second)) => {
-                                let both =
-                                    format!("{first}, and the container engine cannot {second}");
-                                EngineError::Start(both.into())
-                            }
-                            (first, _) => first,
-                        };
-                        return Err(StartFailure { error, of_sandbox: first.of_sandbox });
-                    }
-                },
-            },
-        };
+        let ((isolation, (launcher, control_groups)), sandbox_failure) =
+            first_working(&options, start)?;
         let guests = Arc::new(Guests::default());
         let idle_config = LauncherConfig { is_idle: true, is_tried: false, ..config(isolation) };
+        // A temporary worker has no owner to give way to, and its platform may lack what watching guests needs.
+        let has_idle_guests = options.has_idle_guests && isolation != Isolation::Mapped;
         let idle_launcher =
-            options.has_idle_guests.then(|| start_for_guests(&idle_config, &guests)).transpose()?;
+            has_idle_guests.then(|| start_for_guests(&idle_config, &guests)).transpose()?;
         if isolation != Isolation::Sandbox && !std::mem::take(&mut devices).host_files.is_empty() {
             devices
                 .notes
@@ -246,7 +238,7 @@ impl Engine for SandboxEngine {
     fn run(&self, job: SandboxJob) -> RunFuture<'_> {
         let state = Arc::clone(&self.0);
         Box::pin(async move {
-            let (cancelled, _guard) = cancellation()?;
+            let (cancelled, _guard) = pipe()?;
             if let Some(warm) = WarmJob::of(&job) {
                 return blocking(move || warm.run(&state, job, &cancelled)).await;
             }
@@ -284,7 +276,7 @@ impl Engine for SandboxEngine {
                 Instant::now()
             };
             let (running, start) = tokio::join!(launched, opened);
-            let (cancelled, _guard) = cancellation()?;
+            let (cancelled, _guard) = pipe()?;
             blocking(move || running?.finish(state.store.inner(), &cancelled, start)).await
         })
     }
@@ -292,6 +284,38 @@ impl Engine for SandboxEngine {
     fn freeze_guests(&self, is_frozen: bool) {
         self.0.guests.freeze(is_frozen);
     }
+}
+
+/// Starts the first engine that works among those that the options allow. Also returns why it is not that of sandboxes.
+fn first_working<T>(
+    options: &SandboxOptions,
+    start: impl Fn(Isolation) -> Result<T, EngineError>,
+) -> Result<(T, Option<String>), StartFailure> {
+    use Isolation::{Bare, Container, Mapped, Sandbox};
+    let others: &[Isolation] = match options.engine {
+        EngineChoice::Only(Mapped) if !options.is_temporary => {
+            return Err(EngineError::NotTemporary.into());
+        }
+        EngineChoice::Only(isolation) => return Ok((start(isolation)?, None)),
+        EngineChoice::Any if options.is_temporary => &[Container, Bare, Mapped],
+        EngineChoice::Any | EngineChoice::Auto => &[Container],
+    };
+    let StartFailure { mut error, of_sandbox } = match start(Sandbox) {
+        Ok(started) => return Ok((started, None)),
+        Err(error) => error.into(),
+    };
+    for isolation in others {
+        match (start(*isolation), &mut error) {
+            (Ok(started), _) => return Ok((started, Some(of_sandbox))),
+            (Err(EngineError::Start(next)), EngineError::Start(all))
+                if *isolation != Bare && next.to_string() != all.to_string() =>
+            {
+                *all = format!("{all}, and the {isolation} engine cannot {next}").into();
+            }
+            (Err(_), _) => {}
+        }
+    }
+    Err(StartFailure { error, of_sandbox })
 }
 
 /// Starts the launcher of guests, and the thread that watches its jobs.
@@ -305,12 +329,8 @@ fn start_for_guests(
     Ok(launcher)
 }
 
-/// Returns the two ends of a pipe. The future of a run owns the second one; when the future is dropped, the
-/// job's thread sees the end of the pipe at the first one.
-fn cancellation() -> Result<(OwnedFd, OwnedFd), EngineError> {
-    pipe()
-}
-
+/// Returns the two ends of a pipe. To cancel a job, the future of its run owns the second one; when the future is
+/// dropped, the job's thread sees the end of the pipe at the first one.
 fn pipe() -> Result<(OwnedFd, OwnedFd), EngineError> {
     rustix::pipe::pipe_with(rustix::pipe::PipeFlags::CLOEXEC).map_err(system)
 }
@@ -334,8 +354,11 @@ fn launch(
     devices: &DeviceEdits,
 ) -> Result<Running, EngineError> {
     let demanded = job.thunk.spec().limits.isolation;
-    if demanded > state.isolation {
+    if demanded > state.isolation.max(Isolation::Bare) {
         return Err(EngineError::Isolation(demanded));
+    }
+    if state.isolation == Isolation::Mapped && has_queries(&job.thunk) {
+        return Err(EngineError::NeedsSandbox("asks for its files while it runs".to_owned()));
     }
     let idle_launcher = state.idle_launcher.as_ref().filter(|_| job.is_guest);
     let launcher = idle_launcher.unwrap_or(&state.launcher);

@@ -52,6 +52,12 @@ pub(super) fn clone(flags: libc::c_int, _: &SingleThreaded) -> Result<Cloned, Er
     let pid = unsafe { libc::syscall(libc::SYS_clone, flags, none, &raw mut pidfd, none, none) };
     match pid {
         0 => Ok(Cloned::Child),
+        // Older releases of gVisor ignore the flag. The child would run as a second copy of this process.
+        pid if pid > 0 && pidfd < 0 => {
+            let pid = Pid::from_raw(pid as i32);
+            pid.into_iter().try_for_each(|it| rustix::process::kill_process(it, Signal::KILL))?;
+            rustix::process::waitpid(pid, WaitOptions::empty()).and(Err(Errno::NOSYS))
+        }
         pid if pid > 0 => {
             // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
             let pidfd = unsafe { OwnedFd::from_raw_fd(pidfd) };
@@ -59,6 +65,18 @@ pub(super) fn clone(flags: libc::c_int, _: &SingleThreaded) -> Result<Cloned, Er
         }
         _ => Err(last_errno()),
     }
+}
+
+/// Creates a process with no more than fork(2). Returns its id in the old one.
+pub(super) fn fork(_: &SingleThreaded) -> Result<Option<Pid>, Errno> {
+    // SAFETY: there is only one thread, so no lock is held by a thread that is missing in the child.
+    check(unsafe { libc::fork() }).map(Pid::from_raw)
+}
+
+/// Returns the group of a process: 0 for a thread of the kernel, and -1 if it is gone.
+pub(super) fn group_of(pid: Option<Pid>) -> i32 {
+    // SAFETY: the call takes no pointers.
+    unsafe { libc::getpgid(Pid::as_raw(pid)) }
 }
 
 /// Performs steps that cannot be undone in a child with these namespaces, and returns their result.
@@ -110,7 +128,17 @@ pub(super) fn unshare(flags: libc::c_int, _: &SingleThreaded) -> Result<(), Errn
 pub(super) fn close_inherited(_: &SingleThreaded) -> Result<(), Errno> {
     // SAFETY: called before this process has opened any descriptor, so no value owns one of them. (The
     // program's parent may have left some open that are not marked close-on-exec.)
-    check(unsafe { libc::close_range(3, libc::c_uint::MAX, 0) }).map(drop)
+    if unsafe { libc::close_range(3, libc::c_uint::MAX, 0) } == 0 {
+        return Ok(());
+    }
+    // gVisor and Linux before 5.9 lack that call.
+    let entries = std::fs::read_dir("/proc/self/fd").map_err(|_| Errno::NOENT)?.flatten();
+    let open = Vec::from_iter(entries.filter_map(|it| it.file_name().to_str()?.parse().ok()));
+    for number in open.into_iter().filter(|it: &RawFd| *it > 2) {
+        // SAFETY: as above. The descriptor of the listing is closed already, which is only an error.
+        unsafe { libc::close(number) };
+    }
+    Ok(())
 }
 
 /// Exits without running exit handlers, which a child has inherited from its parent.
@@ -121,14 +149,16 @@ pub(super) fn exit(status: i32) -> ! {
 
 /// Executes a program in this process. Returns only after a failure.
 pub(super) fn exec(path: &CStr, arguments: &[CString], environment: &[CString]) -> Errno {
-    let pointers = |strings: &[CString]| -> Vec<*const libc::c_char> {
-        strings.iter().map(|s| s.as_ptr()).chain([ptr::null()]).collect()
-    };
     let (arguments, environment) = (pointers(arguments), pointers(environment));
     // SAFETY: both arrays end with a null pointer. The arrays and their strings live until the call returns,
     // if it does.
     unsafe { libc::execve(path.as_ptr(), arguments.as_ptr(), environment.as_ptr()) };
     last_errno()
+}
+
+/// Returns a list of texts in the form that execve(2) takes.
+pub(super) fn pointers(strings: &[CString]) -> Vec<*const libc::c_char> {
+    strings.iter().map(|s| s.as_ptr()).chain([ptr::null()]).collect()
 }
 
 /// A child that has ended.

@@ -17,6 +17,7 @@ use mesh_protocol::limits;
 use mesh_protocol::wire::admission::MeshId;
 
 use super::super::Topic;
+use super::super::interfaces;
 use super::super::streams::Streams;
 use super::reach::Circuits;
 use super::trusted_only::TrustedOnly;
@@ -78,7 +79,7 @@ impl Behaviour {
             .with_max_pending_incoming(Some(2 * limits::ADMISSIONS as u32))
             .with_max_established_per_peer(Some(CONNECTIONS_PER_PEER))
             .with_max_established(Some(limits::CONNECTIONS));
-        let mdns = match config.mdns {
+        let mdns = match config.mdns && interfaces::can_be_watched() {
             true => Some(mdns(keypair.public().to_peer_id())?),
             false => None,
         };

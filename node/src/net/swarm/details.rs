@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::wire::roster::Profile;
 use serde::{Deserialize, Serialize};
 
 use super::super::membership::{Member, Membership, Standing, now_s};
@@ -244,7 +245,7 @@ impl SwarmLoop {
         let members = membership.members().map(|(peer, member)| MemberInfo {
             is_connected: self.net.is_connected(peer),
             round_trip: self.net.round_trip(peer),
-            profile: self.net.profile_of(peer, &self.directory),
+            profile: self.net.profile_of(peer, &self.directory).map(Profile::received),
             incompatibility: self.net.dialler.incompatibility(peer),
             ..MemberInfo::disconnected(peer, member)
         });

@@ -35,7 +35,7 @@ impl Gossip {
     pub(super) fn new(directory: SharedDirectory, profile: Option<Profile>) -> Self {
         Self {
             directory,
-            profile,
+            profile: profile.map(Profile::sent),
             is_unannounced: false,
             last_offer: None,
             last_public_offer: None,

@@ -8,6 +8,7 @@ use mesh_protocol::limits;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
+use super::super::interfaces;
 use super::super::multiaddrs::{ip_of, is_circuit, port_of};
 use super::behaviour::Behaviour;
 use super::dial_error::transport_reason;
@@ -66,7 +67,17 @@ fn listen_on(swarm: &mut Swarm<Behaviour>, address: Multiaddr) -> Result<(), Str
     if ip_of(&address).zip(port_of(&address)).is_some_and(|(ip, port)| is_in_use(ip, port)) {
         return Err("another program listens there".to_owned());
     }
-    swarm.listen_on(address).map(drop).map_err(|error| transport_reason(&error))
+    // libp2p asks netlink for the addresses behind a wildcard.
+    let addresses =
+        match ip_of(&address).filter(|it| it.is_unspecified() && !interfaces::can_be_watched()) {
+            Some(wildcard) => {
+                let with = |ip: IpAddr| address.replace(0, |_| Some(ip.into()));
+                interfaces::addresses_like(wildcard).into_iter().filter_map(with).collect()
+            }
+            None => vec![address],
+        };
+    let listen = |address| swarm.listen_on(address).map(drop).map_err(|it| transport_reason(&it));
+    addresses.into_iter().try_for_each(listen)
 }
 
 /// Returns true if another program listens on the address. libp2p shares ports (`SO_REUSEPORT`,

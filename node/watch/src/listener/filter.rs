@@ -131,8 +131,13 @@ pub fn spawn_unwatched(command: &mut Command, options: SpawnOptions) -> io::Resu
 /// Has a command killed when the thread that starts it ends. After `kill -9` of mesh, it would otherwise go on with
 /// system calls that fail.
 pub fn end_with_this_thread(command: &mut Command) {
+    let set = || {
+        // A platform that refuses this call has no filters either.
+        let _ = set_parent_process_death_signal(Some(Signal::KILL));
+        Ok(())
+    };
     // SAFETY: one system call between fork and exec.
-    unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
+    unsafe { command.pre_exec(set) };
 }
 
 /// Sets the umask of a command.

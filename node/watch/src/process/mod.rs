@@ -21,3 +21,8 @@ pub fn is_alive(pid: Pid) -> bool {
     let pid = i32::try_from(pid).ok().and_then(ProcessId::from_raw);
     pid.is_some_and(|pid| test_kill_process(pid).is_ok())
 }
+
+/// Makes this process the leader of a new session. Older releases of gVisor return 0 for its id, which rustix rejects.
+pub fn create_session() -> std::io::Result<()> {
+    Ok(nix::unistd::setsid().map(drop)?)
+}

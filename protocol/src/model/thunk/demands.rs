@@ -1,5 +1,6 @@
 //! Demands of a thunk on the machine that runs it: isolation and devices.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -10,8 +11,8 @@ use super::{Limits, Platform};
 use crate::limits;
 use crate::sched::policy_name::{self, UnknownPolicy};
 
-/// Strength of the separation between a job and its machine, the weakest first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
+/// Strength of the separation between a job and its machine. The order of the variants is part of released formats.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Isolation {
     /// A root directory and a user of its own, and a filter of system calls.
@@ -20,12 +21,33 @@ pub enum Isolation {
     Container,
     /// Namespaces of its own, and a filter of system calls.
     Sandbox,
+    /// None: only its paths are mapped to a directory, and the platform around a temporary node protects the host. It is
+    /// the weakest level. Releases before 0.3.0 cannot decode it, and a thunk cannot name it.
+    Mapped,
 }
 
 impl Isolation {
     /// All levels with their names.
-    pub const ALL: [(&'static str, Self); 3] =
-        [("bare", Self::Bare), ("container", Self::Container), ("sandbox", Self::Sandbox)];
+    pub const ALL: [(&'static str, Self); 4] = [
+        ("bare", Self::Bare),
+        ("container", Self::Container),
+        ("sandbox", Self::Sandbox),
+        ("mapped", Self::Mapped),
+    ];
+}
+
+/// The weakest comes first.
+impl Ord for Isolation {
+    fn cmp(&self, other: &Self) -> Ordering {
+        let rank = |it: &Self| (*it != Self::Mapped, *it as u8);
+        rank(self).cmp(&rank(other))
+    }
+}
+
+impl PartialOrd for Isolation {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 impl fmt::Display for Isolation {
@@ -112,6 +134,7 @@ impl From<Limits> for EncodedLimits {
     fn from(limits: Limits) -> Self {
         let Limits { timeout_ms, memory_bytes, cpus, platform, isolation, devices, only_outputs } =
             limits;
+        let isolation = isolation.max(Isolation::Bare);
         let machine = match (platform, isolation, devices.len()) {
             _ if only_outputs => Machine::OnlyOutputs(platform, isolation, devices),
             (Platform::X86_64Linux, Isolation::Bare, 0) => Machine::X86_64Linux,

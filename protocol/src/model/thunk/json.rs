@@ -345,7 +345,10 @@ impl Thunk {
                 memory_bytes: json.limits.memory_bytes,
                 cpus: json.limits.cpus.unwrap_or(1),
                 platform,
-                isolation: json.limits.isolation.unwrap_or(Isolation::Bare),
+                isolation: json
+                    .limits
+                    .isolation
+                    .map_or(Isolation::Bare, |it| it.max(Isolation::Bare)),
                 devices: (reader.add_drivers)(json.limits.devices).map_err(JsonError::Driver)?,
                 only_outputs: json.limits.only_outputs,
             },

@@ -100,7 +100,7 @@ pub struct Limits {
     pub cpus: u16,
     /// Platform that can run the job.
     pub platform: Platform,
-    /// Weakest isolation in which the job may run.
+    /// Weakest isolation in which the job may run. `Bare` is no demand: it leaves that to the requester.
     pub isolation: Isolation,
     /// Devices that the job has for itself.
     pub devices: Devices,

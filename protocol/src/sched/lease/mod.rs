@@ -545,7 +545,12 @@ impl Leases {
         let run = task.run;
         let NextRun { wish, audience, session, is_final, is_command, .. } =
             std::mem::take(self.next.of(run));
-        task.class.isolation = task.class.isolation.max(self.isolation);
+        task.class.isolation = match (task.class.isolation, self.isolation) {
+            // A command is watched, which needs more than mapped paths.
+            (Isolation::Bare, Isolation::Mapped) if is_command => Isolation::Container,
+            (Isolation::Bare, accepted) => accepted,
+            (demanded, accepted) => demanded.max(accepted),
+        };
         task.is_final |= is_final;
         task.is_command = is_command;
         self.idle.count_thunk(&mut self.schedule, now);

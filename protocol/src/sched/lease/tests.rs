@@ -769,11 +769,15 @@ fn thunks_go_only_to_claimants_with_their_isolation_and_a_free_device() {
             Open { capabilities, window: Window { slots: 4, prefetch: 1 }, holds: BTreeSet::new() };
         bench.send(Input::Opened(StreamId(1), peer(1), open)).leases.load().0
     };
-    let [bare, container, sandbox] = Isolation::ALL.map(|(_, level)| level);
+    let [bare, container, sandbox, mapped] = Isolation::ALL.map(|(_, level)| level);
     let contained = Capabilities { isolation: container, ..MACHINE };
     assert_eq!(leased(container, bare, Devices::new(), contained), 3);
     assert_eq!(leased(sandbox, bare, Devices::new(), contained), 0);
     assert_eq!(leased(bare, sandbox, Devices::new(), contained), 0);
+    let unprotected = Capabilities { isolation: mapped, ..MACHINE };
+    assert_eq!(leased(mapped, bare, Devices::new(), unprotected), 3);
+    assert_eq!(leased(bare, bare, Devices::new(), unprotected), 0);
+    assert_eq!(leased(mapped, container, Devices::new(), unprotected), 0);
     assert_eq!(leased(bare, bare, gpus(1), MACHINE), 0);
     assert_eq!(
         leased(

@@ -93,7 +93,12 @@ impl Offerer {
     /// Applies one input and appends its effects.
     pub fn handle(&mut self, now: Time, input: Input, effects: &mut Vec<Effect>) {
         let urgent = match input {
-            Input::UnleasedThunks(mut ready, mut trees) => {
+            Input::UnleasedThunks(classes, mut trees) => {
+                let mut ready = BTreeMap::<_, u32>::new();
+                for (class, count) in classes {
+                    let sum = ready.entry(class.offered()).or_default();
+                    *sum = sum.saturating_add(count);
+                }
                 while ready.len() > limits::OFFER_CLASSES {
                     ready.pop_last();
                 }
@@ -225,7 +230,7 @@ impl OfferTable {
     ) -> Option<PeerId> {
         let mut able: Vec<(&PeerId, &Listed, Span)> = Vec::new();
         for (peer, listed) in &self.offers {
-            let fits = |class: &ResourceClass| class.fits(machine);
+            let fits = |class: &ResourceClass| class.may_fit(machine);
             let backing_off = self.backoffs.get(peer).is_some_and(|left| left.until > now);
             let live = listed.expires > now && !backing_off && !attached.contains(peer);
             if live && listed.offer.ready.keys().any(fits) {

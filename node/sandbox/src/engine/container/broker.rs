@@ -21,9 +21,9 @@ use rustix::io::{Errno, FdFlags};
 
 use super::calls;
 use super::places::{Place, Places};
-use super::root::Unprotected;
 use crate::engine::ipc::{self, Step, StepError};
 use crate::engine::launcher::namespaces::{HOST_NAME, JOB_ID};
+use crate::engine::merged::Unprotected;
 
 /// Numbers of system calls are below this one.
 const NUMBERS: i64 = 512;

@@ -37,8 +37,9 @@ use super::filter::{self, JobFilter};
 use super::init::oom_score::OomScore;
 use super::init::processes::JobProcesses;
 use super::init::program::{self, Program};
-use super::init::{Init, JobFds};
-use super::ipc::{self, SandboxEvent, SandboxSpec, Step, StepError};
+use super::init::{Init, JobFds, Walls};
+use super::ipc::{self, SandboxEvent, SandboxSpec, Step, StepError, report};
+use super::merged;
 use super::process::{self, Cloned, SingleThreaded};
 
 pub(super) struct ContainerLauncher {
@@ -51,7 +52,7 @@ impl ContainerLauncher {
     /// Checks that this process can confine jobs. The working directory is the root of the store.
     pub(super) fn set_up(isolation: Isolation, single: SingleThreaded) -> Result<Self, StepError> {
         check(isolation, &single)?;
-        root::create_parent()?;
+        merged::create_parent()?;
         let filter = JobFilter::compile()
             .map_err(|_| Errno::INVAL)
             .step("compile the system call filter")?;
@@ -80,7 +81,8 @@ impl ContainerLauncher {
     fn keep(&self, job: JobFds, control: &OwnedFd) {
         let started = adopt_orphans().and_then(|()| JobUser::claim()).and_then(|user| {
             // A keeper that was killed has left its root.
-            root::wipe(&user).step("remove the root of an earlier job")?;
+            merged::wipe(root::path_of(&user).as_ref())
+                .step("remove the root of an earlier job")?;
             Ok((user, process::clone(0, &self.single).step("create a process")?))
         });
         let (user, init) = match started {
@@ -97,7 +99,7 @@ impl ContainerLauncher {
         user.kill_all(&self.single);
         drop(job);
         // After a failure, the next job of this user tries again, and reports it.
-        let _ = root::wipe(&user);
+        let _ = merged::wipe(root::path_of(&user).as_ref());
     }
 
     /// Runs as the init process.
@@ -133,7 +135,7 @@ impl ContainerLauncher {
             let listener = listener.ok_or(Errno::PIPE).step("receive the calls of the program")?;
             let processes = places.processes.clone();
             let broker = Broker::new(listener, places, unprotected, pid, proxy);
-            Ok(Init::new(&group, events, pid, processes, Some(broker)))
+            Ok(Init::new(&group, events, pid, processes, Walls::Container(broker)))
         };
         match start() {
             // After an error, the engine sees the end of the socket.
@@ -148,7 +150,7 @@ impl ContainerLauncher {
         &self,
         job: &mut JobFds,
         user: &JobUser,
-    ) -> Result<(SandboxSpec, OwnedFd, Places, root::Unprotected), StepError> {
+    ) -> Result<(SandboxSpec, OwnedFd, Places, merged::Unprotected), StepError> {
         adopt_orphans()?;
         let spec = job.read_spec()?;
         let (root, unprotected) = root::lay_out(&spec, job.small_files.as_fd(), user)?;
@@ -199,9 +201,4 @@ pub(super) fn check(isolation: Isolation, single: &SingleThreaded) -> Result<(),
 
 fn adopt_orphans() -> Result<(), StepError> {
     rustix::process::set_child_subreaper(Some(rustix::process::getpid())).step("adopt orphans")
-}
-
-fn report(socket: &OwnedFd, error: StepError) {
-    // A send fails only if the engine has cancelled the job.
-    let _ = ipc::send(socket, &SandboxEvent::Failed(error), &[]);
 }

@@ -33,6 +33,7 @@ use super::ipc::{
     self, OomCause, Order, OtherFiles, ProgramExit, SandboxEvent, SandboxSpec, Step, StepError,
 };
 use super::launcher::namespaces;
+use super::mapped::JobDirectory;
 use super::process::{self, SingleThreaded};
 
 /// Interval at which memory is measured if no control group limits it.
@@ -177,14 +178,38 @@ fn prepare(
     Ok((spec, stdin))
 }
 
+/// The means by which a job sees only its own files.
+pub(super) enum Walls {
+    Namespaces,
+    Container(Broker),
+    Mapped(JobDirectory),
+}
+
+impl Walls {
+    fn broker(&mut self) -> Option<&mut Broker> {
+        if let Self::Container(broker) = self { Some(broker) } else { None }
+    }
+
+    /// Fails with what the job has done, if that is possible only in a sandbox. All its processes have ended or rest.
+    fn check(&mut self, spec: &SandboxSpec, has_ended: bool) -> Result<(), String> {
+        match self {
+            Self::Namespaces => Ok(()),
+            Self::Container(broker) => broker.on_end(),
+            Self::Mapped(directory) if has_ended => {
+                directory.check().and_then(|()| directory.release(spec))
+            }
+            Self::Mapped(directory) => directory.check(),
+        }
+    }
+}
+
 /// An init process whose program runs.
 pub(super) struct Init<'a> {
     group: &'a JobCgroup,
     events: OwnedFd,
     program: i32,
     processes: JobProcesses,
-    /// Only in a container.
-    broker: Option<Broker>,
+    walls: Walls,
     cpu_time: Span,
     memory_peak_bytes: u64,
     over_bound: bool,
@@ -205,7 +230,7 @@ impl<'a> Init<'a> {
                 process::clone_to_exec(|| program.exec_or_exit(filter, streams), single)
             })
             .step("create the program's process")?;
-        Ok(Self::new(group, events, program, JobProcesses::open()?, None))
+        Ok(Self::new(group, events, program, JobProcesses::open()?, Walls::Namespaces))
     }
 
     /// Takes charge of a program. `events` is readable when a child has ended.
@@ -214,10 +239,10 @@ impl<'a> Init<'a> {
         events: OwnedFd,
         program: i32,
         processes: JobProcesses,
-        broker: Option<Broker>,
+        walls: Walls,
     ) -> Self {
         let (cpu_time, memory_peak_bytes, over_bound) = (Span::ZERO, 0, false);
-        Self { group, events, program, processes, broker, cpu_time, memory_peak_bytes, over_bound }
+        Self { group, events, program, processes, walls, cpu_time, memory_peak_bytes, over_bound }
     }
 
     /// Waits for the end of the job, and sends it and the outputs to the engine.
@@ -225,12 +250,12 @@ impl<'a> Init<'a> {
         let waited = self.wait(socket, spec);
         let Ok(Some(exit)) = waited else {
             // Before the broker is dropped: its waiting calls would return, and the job would continue.
-            process::kill_all_others();
+            self.processes.signal(Signal::KILL);
             // Otherwise, time(1) would not count their processor time.
             while let Ok(Some(_)) = process::reap(true) {}
             return waited.map(drop);
         };
-        if let Some(Err(what)) = self.broker.as_ref().map(Broker::on_end) {
+        if let Err(what) = self.walls.check(spec, true) {
             return ipc::send(socket, &SandboxEvent::Declined(what), &[]);
         }
         let is_checked = spec.other_files != OtherFiles::Ignored && exit.status == 0;
@@ -255,21 +280,21 @@ impl<'a> Init<'a> {
         let status = loop {
             if is_frozen {
                 // Again and again, because a process can have a timer that continues it.
-                process::signal_all_others(Signal::STOP);
+                self.processes.signal(Signal::STOP);
             }
             let pause =
                 if is_frozen { Some(FREEZE_INTERVAL) } else { watched.and(Some(WATCH_INTERVAL)) };
             let pause = pause.and_then(|pause| Timespec::try_from(pause).ok());
             let sources = [&self.events, socket]
                 .into_iter()
-                .chain(self.broker.iter().flat_map(Broker::sources));
+                .chain(self.walls.broker().into_iter().flat_map(|it| Broker::sources(it)));
             let mut polled: Vec<_> = sources.map(|it| PollFd::new(it, PollFlags::IN)).collect();
             rustix::io::retry_on_intr(|| rustix::event::poll(&mut polled, pause.as_ref()))?;
             let is_readable = |at| {
                 polled.get(at).is_some_and(|it: &PollFd<'_>| it.revents().contains(PollFlags::IN))
             };
             let [child, engine, call, proxied] = std::array::from_fn(is_readable);
-            let brokered = match &mut self.broker {
+            let brokered = match self.walls.broker() {
                 Some(broker) if proxied => broker.on_proxied(),
                 Some(broker) if call => broker.on_call(),
                 _ => Ok(()),
@@ -282,8 +307,8 @@ impl<'a> Init<'a> {
                 let Some((order, _)) = ipc::receive(socket)? else { return Ok(None) };
                 is_frozen = matches!(order, Order::Freeze | Order::Rest);
                 match order {
-                    Order::Proceed => process::kill_all_others(),
-                    Order::Thaw => process::signal_all_others(Signal::CONT),
+                    Order::Proceed => self.processes.signal(Signal::KILL),
+                    Order::Thaw => self.processes.signal(Signal::CONT),
                     Order::Freeze => {}
                     Order::Rest => ipc::send(socket, &self.rest(spec), &[])?,
                 }
@@ -297,12 +322,12 @@ impl<'a> Init<'a> {
             measured = Instant::now();
             if watched.is_some_and(|bound| self.memory_now() > bound) {
                 self.over_bound = true;
-                process::kill_all_others();
+                self.processes.signal(Signal::KILL);
             }
         };
         let is_full = self.files().is_some_and(|found| found.f_bfree == 0);
         self.over_bound |= status != 0 && Some(spec.files_bytes) == spec.watched_bytes && is_full;
-        process::kill_all_others();
+        self.processes.signal(Signal::KILL);
         while let Some(reaped) = none_left(process::reap(true))? {
             self.count(&reaped);
         }
@@ -318,8 +343,8 @@ impl<'a> Init<'a> {
 
     /// Stops all processes, and returns the report of a program that has replied.
     fn rest(&mut self, spec: &SandboxSpec) -> SandboxEvent {
-        process::signal_all_others(Signal::STOP);
-        if let Some(Err(what)) = self.broker.as_ref().map(Broker::on_end) {
+        self.processes.signal(Signal::STOP);
+        if let Err(what) = self.walls.check(spec, false) {
             return SandboxEvent::Declined(what);
         }
         self.memory_now();
@@ -350,7 +375,7 @@ impl<'a> Init<'a> {
                 status = Some(reaped.status);
             }
         }
-        self.broker.iter_mut().for_each(Broker::on_exit);
+        self.walls.broker().into_iter().for_each(Broker::on_exit);
         Ok(status)
     }
 
@@ -387,9 +412,9 @@ impl<'a> Init<'a> {
         now
     }
 
-    /// Returns the state of the file system in memory. A job in a container has none.
+    /// Returns the state of the file system in memory. Only a sandbox has one.
     fn files(&self) -> Option<rustix::fs::StatFs> {
-        rustix::fs::statfs(FILES).ok().filter(|_| self.broker.is_none())
+        rustix::fs::statfs(FILES).ok().filter(|_| matches!(self.walls, Walls::Namespaces))
     }
 }
 

@@ -16,15 +16,19 @@ use crate::engine::ipc::{self, FDS_PER_MESSAGE, SandboxEvent, SandboxSpec};
 
 /// Opens an output. Links are resolved within the sandbox. Those of processes in /proc, which could lead out
 /// of it, are not followed.
-pub(super) fn open(path: &str, flags: OFlags) -> Option<OwnedFd> {
+pub(super) fn open(spec: &SandboxSpec, path: &str, flags: OFlags) -> Option<OwnedFd> {
+    // Where paths are mapped, the kernel may lack openat2(2), and the links have been checked.
+    if !spec.root.is_empty() {
+        return rustix::fs::open(spec.place_of(path), flags | OFlags::CLOEXEC, Mode::empty()).ok();
+    }
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     rustix::fs::openat2(CWD, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve).ok()
 }
 
 /// Returns the type and the length of an output, or `None` if it does not exist or is in /proc.
-fn stat_output(path: &str) -> Option<(FileType, u64)> {
+fn stat_output(spec: &SandboxSpec, path: &str) -> Option<(FileType, u64)> {
     const PROC_SUPER_MAGIC: i64 = 0x9fa0;
-    let seen = open(path, OFlags::PATH)?;
+    let seen = open(spec, path, OFlags::PATH)?;
     if rustix::fs::fstatfs(&seen).ok()?.f_type as i64 == PROC_SUPER_MAGIC {
         return None;
     }
@@ -32,15 +36,15 @@ fn stat_output(path: &str) -> Option<(FileType, u64)> {
     Some((FileType::from_raw_mode(found.st_mode), found.st_size as u64))
 }
 
-fn open_output(path: &str) -> Option<OwnedFd> {
-    match stat_output(path)?.0 {
-        FileType::RegularFile => open(path, OFlags::RDONLY).or_else(|| {
+fn open_output(spec: &SandboxSpec, path: &str) -> Option<OwnedFd> {
+    match stat_output(spec, path)?.0 {
+        FileType::RegularFile => open(spec, path, OFlags::RDONLY).or_else(|| {
             // In a container, init has no more rights than the owner.
-            let mode = std::fs::metadata(path).ok()?.mode() | 0o400;
-            std::fs::set_permissions(path, Permissions::from_mode(mode)).ok()?;
-            open(path, OFlags::RDONLY)
+            let mode = std::fs::metadata(spec.place_of(path)).ok()?.mode() | 0o400;
+            std::fs::set_permissions(spec.place_of(path), Permissions::from_mode(mode)).ok()?;
+            open(spec, path, OFlags::RDONLY)
         }),
-        FileType::Directory => open(path, OFlags::RDONLY | OFlags::DIRECTORY),
+        FileType::Directory => open(spec, path, OFlags::RDONLY | OFlags::DIRECTORY),
         _ => None,
     }
 }
@@ -97,10 +101,10 @@ impl Measure {
 pub(super) fn measure(spec: &SandboxSpec) -> Result<(), Excess> {
     let mut measure = Measure { bytes: 0, bytes_max: spec.outputs_bytes, files: 0 };
     for path in &spec.outputs {
-        match stat_output(path) {
+        match stat_output(spec, path) {
             Some((FileType::RegularFile, bytes)) => measure.add(bytes)?,
             Some((FileType::Directory, _)) => {
-                measure.add_directory(Path::new(path), limits::TREE_DEPTH)?;
+                measure.add_directory(Path::new(&spec.place_of(path)), limits::TREE_DEPTH)?;
             }
             _ => {}
         }
@@ -115,7 +119,7 @@ pub(super) fn send_outputs(socket: &OwnedFd, spec: &SandboxSpec) -> Result<(), E
         let mut found = Vec::new();
         let mut fds = Vec::new();
         for (place, path) in paths.iter().enumerate() {
-            if let Some(fd) = open_output(path) {
+            if let Some(fd) = open_output(spec, path) {
                 found.push((batch * FDS_PER_MESSAGE + place) as u32);
                 fds.push(fd);
             }

@@ -1,4 +1,4 @@
-//! The processes of a job, as its init process sees them: all others with the same user.
+//! The processes of a job, as its init process sees them: all others with the same user, or those of a process group.
 
 use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd};
@@ -6,21 +6,48 @@ use std::rc::Rc;
 
 use mesh_protocol::time::Span;
 use rustix::fs::{AtFlags, Dir};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
 
 use crate::engine::ipc::{Step, StepError};
+use crate::engine::process;
 use crate::proc::{self, Stat, Status};
 
 /// `/proc`, which stays open when the root changes.
 #[derive(Clone)]
-pub(crate) struct JobProcesses(Rc<File>);
+pub(crate) struct JobProcesses {
+    proc: Rc<File>,
+    /// The program, if the job shares its user, and has only the process group that the program leads.
+    leader: Option<Pid>,
+}
 
 impl JobProcesses {
     pub(crate) fn open() -> Result<Self, StepError> {
-        File::open("/proc").map(Rc::new).map(Self).step("open /proc")
+        Ok(Self { proc: Rc::new(File::open("/proc").step("open /proc")?), leader: None })
+    }
+
+    /// Returns the processes of the group that this child leads.
+    pub(crate) fn led_by(self, leader: Pid) -> Self {
+        Self { leader: Some(leader), ..self }
+    }
+
+    /// Sends a signal to all of them.
+    pub(super) fn signal(&self, signal: Signal) {
+        let Some(leader) = self.leader else { return process::signal_all_others(signal) };
+        // The leader may be outside of its group for a moment. Once it is reaped, its number is no longer its own.
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        if rustix::process::waitid(WaitId::Pid(leader), options).is_ok() {
+            let _ = rustix::process::kill_process(leader, signal);
+        }
+        // Fails if no process is left.
+        let _ = rustix::process::kill_process_group(leader, signal);
     }
 
     /// Returns true if this entry of `/proc` is a process or thread of the job.
     pub(crate) fn contains(&self, name: &str) -> bool {
+        if let Some(leader) = self.leader {
+            let pid = name.parse().ok().and_then(Pid::from_raw);
+            return pid.is_some() && process::group_of(pid) == leader.as_raw_nonzero().get();
+        }
         let has_same_user =
             |found: rustix::fs::Stat| found.st_uid == rustix::process::geteuid().as_raw();
         name.parse().is_ok_and(|pid: u32| pid != std::process::id())
@@ -67,6 +94,6 @@ impl JobProcesses {
 
 impl AsFd for JobProcesses {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.proc.as_fd()
     }
 }

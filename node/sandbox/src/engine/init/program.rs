@@ -1,6 +1,6 @@
 //! Starts the program of a job: the steps of its process until `exec`.
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::os::fd::OwnedFd;
 
 use rustix::event::Timespec;
@@ -42,7 +42,7 @@ impl Program {
             path: text(&spec.executable)?,
             arguments: all(&spec.arguments)?,
             environment: all(&spec.environment)?,
-            directory: text(&spec.working_directory)?,
+            directory: text(&spec.place_of(&spec.working_directory))?,
             processes: if group.bounds_processes() { NO_LIMIT } else { spec.processes },
             is_idle: spec.is_idle,
         })
@@ -50,9 +50,32 @@ impl Program {
 
     /// Executes the program in this process. Reports a failure on standard error and in the exit status.
     pub(in crate::engine) fn exec_or_exit(&self, filter: &JobFilter, streams: &[OwnedFd; 3]) -> ! {
-        let failed = match self.prepare(filter, streams) {
+        let confine = || {
+            if self.is_idle {
+                // A new session would have the weight of a normal one.
+                rustix::process::setpgid(None, None).step("create a process group")?;
+                process::schedule_when_idle();
+            } else {
+                rustix::process::setsid().step("create a session")?;
+            }
+            self.set_limits()?;
+            drop_capabilities().step("drop capabilities")?;
+            filter.install().map_err(|_| Errno::INVAL).step("filter system calls")
+        };
+        self.start_or_exit(streams, confine, process::exec)
+    }
+
+    /// Does the same with other last steps, and another way to execute it.
+    pub(in crate::engine) fn start_or_exit(
+        &self,
+        streams: &[OwnedFd; 3],
+        confine: impl FnOnce() -> Result<(), StepError>,
+        exec: impl Fn(&CStr, &[CString], &[CString]) -> Errno,
+    ) -> ! {
+        let failed = match self.prepare(streams).and_then(|()| confine()) {
             Ok(()) => {
-                let errno = self.exec();
+                let errno =
+                    retry_while_busy(|| exec(&self.path, &self.arguments, &self.environment));
                 Err(errno).step_at("execute", &self.path.to_string_lossy())
             }
             Err(error) => Err::<(), _>(error),
@@ -65,40 +88,15 @@ impl Program {
         process::exit(if missing { NOT_FOUND } else { NOT_EXECUTABLE })
     }
 
-    /// Executes the program, and retries for up to five seconds while it is open for writing. No process
-    /// writes to a file in the store. But if a thread of the engine's program forks while the store creates
-    /// the file, the child inherits the descriptor, and closes it only when it executes a program itself.
-    fn exec(&self) -> Errno {
-        let pause = Timespec { tv_sec: 0, tv_nsec: BUSY_NS };
-        for _ in 0..BUSY_TIMES {
-            let errno = process::exec(&self.path, &self.arguments, &self.environment);
-            if errno != Errno::TXTBSY {
-                return errno;
-            }
-            // An interrupted pause only means an early attempt.
-            let _ = rustix::thread::nanosleep(&pause);
-        }
-        Errno::TXTBSY
-    }
-
-    fn prepare(&self, filter: &JobFilter, streams: &[OwnedFd; 3]) -> Result<(), StepError> {
+    fn prepare(&self, streams: &[OwnedFd; 3]) -> Result<(), StepError> {
         let [stdin, stdout, stderr] = streams;
         rustix::stdio::dup2_stderr(stderr).step("set up standard error")?;
         rustix::stdio::dup2_stdin(stdin).step("set up standard input")?;
         rustix::stdio::dup2_stdout(stdout).step("set up standard output")?;
-        if self.is_idle {
-            // A new session would have the weight of a normal one.
-            rustix::process::setpgid(None, None).step("create a process group")?;
-            process::schedule_when_idle();
-        } else {
-            rustix::process::setsid().step("create a session")?;
-        }
         rustix::process::umask(Mode::from_raw_mode(0o022));
         rustix::process::chdir(&self.directory).step("enter the working directory")?;
-        self.set_limits()?;
-        drop_capabilities().step("drop capabilities")?;
         process::reset_signals();
-        filter.install().map_err(|_| Errno::INVAL).step("filter system calls")
+        Ok(())
     }
 
     /// Sets the limits that apply to each job. [`set_limits_of_all`] has set the others.
@@ -109,6 +107,22 @@ impl Program {
             count => set_limit(Resource::Nproc, count, count),
         }
     }
+}
+
+/// Executes a program, and retries for up to five seconds while it is open for writing. No process
+/// writes to a file in the store. But if a thread of the engine's program forks while the store creates
+/// the file, the child inherits the descriptor, and closes it only when it executes a program itself.
+fn retry_while_busy(exec: impl Fn() -> Errno) -> Errno {
+    let pause = Timespec { tv_sec: 0, tv_nsec: BUSY_NS };
+    for _ in 0..BUSY_TIMES {
+        let errno = exec();
+        if errno != Errno::TXTBSY {
+            return errno;
+        }
+        // An interrupted pause only means an early attempt.
+        let _ = rustix::thread::nanosleep(&pause);
+    }
+    Errno::TXTBSY
 }
 
 const NO_LIMIT: u64 = u64::MAX;
@@ -134,7 +148,8 @@ pub(crate) fn set_limits_of_all() -> Result<(), StepError> {
         (Resource::Rtprio, 0, 0),
         (Resource::Rttime, NO_LIMIT, NO_LIMIT),
     ];
-    limits.into_iter().try_for_each(|(resource, soft, hard)| set_limit(resource, soft, hard))
+    // Also after a failure, because gVisor refuses some.
+    limits.map(|(resource, soft, hard)| set_limit(resource, soft, hard)).into_iter().collect()
 }
 
 /// Sets a limit, or the hard limit of this process if that is lower.

@@ -32,14 +32,16 @@ pub(super) fn find(spec: &SandboxSpec) -> Option<String> {
     let is_strict = spec.other_files == OtherFiles::Forbidden;
     let harmless: &[&str] = if is_strict { &[] } else { &["__pycache__"] };
     let mut known = Known { files: BTreeSet::new(), harmless };
-    for output in spec.outputs.iter().filter_map(|path| outputs::open(path, OFlags::PATH)) {
+    for output in spec.outputs.iter().filter_map(|path| outputs::open(spec, path, OFlags::PATH)) {
         known.insert(&rustix::fs::fstat(output).ok()?);
     }
     let directories = spec.outputs.iter().filter_map(|path| Path::new(path).parent()?.to_str());
     let found = directories
         .filter(|path| is_strict || *path != "/")
         .chain(is_strict.then_some(&*spec.working_directory))
-        .find_map(|path| known.search(outputs::open(path, DIRECTORY)?, path, limits::TREE_DEPTH))?;
+        .find_map(|path| {
+            known.search(outputs::open(spec, path, DIRECTORY)?, path, limits::TREE_DEPTH)
+        })?;
     Some(found.chars().take(PATH_CHARS).collect())
 }
 

@@ -26,6 +26,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use mesh_protocol::thunk::Isolation;
 use rustix::event::{PollFd, PollFlags, Timespec};
+use rustix::fs::StatVfsMountFlags;
 use rustix::io::Errno;
 use rustix::process::Signal;
 
@@ -37,6 +38,7 @@ use super::filter::{self, JobFilter};
 use super::init::program::set_limits_of_all;
 use super::init::{self, InitContext, JobFds, JobSource};
 use super::ipc::{self, LauncherConfig, LauncherReply, OomCause, SandboxEvent, Step, StepError};
+use super::mapped::MappedLauncher;
 use super::process::{self, Cloned, SingleThreaded};
 
 /// Name of the launcher, in `argv[0]`.
@@ -97,6 +99,16 @@ fn run() -> i32 {
                 Err(error) => error,
             }
         }
+        Ok(config) if config.isolation == Isolation::Mapped => match MappedLauncher::set_up(single)
+        {
+            Ok(it) => {
+                return accept(&control, &config, Vec::new())
+                    .and_then(|()| it.serve(control))
+                    .is_err()
+                    .into();
+            }
+            Err(error) => error,
+        },
         Ok(config) => match ContainerLauncher::set_up(config.isolation, single) {
             Ok(it) => {
                 return accept(&control, &config, Vec::new())
@@ -118,14 +130,21 @@ fn configure(control: &OwnedFd) -> Result<LauncherConfig, StepError> {
     process::reset_signals();
     process::ignore_termination();
     // Ctrl-C in the terminal must reach only the engine.
-    rustix::process::setsid().step("create a session")?;
+    mesh_watch::process::create_session().step("create a session")?;
     rustix::process::umask(rustix::fs::Mode::empty());
     let received = ipc::receive::<LauncherConfig>(control).and_then(|it| it.ok_or(Errno::PIPE));
     let (config, _) = received.step("receive the options of the sandboxes")?;
     // Jobs inherit the niceness.
     rustix::process::nice(config.nice.into()).step("lower the priority of jobs")?;
     rustix::process::chdir(&*config.store).step_at("enter the store", &config.store)?;
-    set_limits_of_all()?;
+    let limited = set_limits_of_all();
+    if config.isolation != Isolation::Mapped {
+        limited?;
+    }
+    if rustix::fs::statvfs(".").is_ok_and(|it| it.f_flag.contains(StatVfsMountFlags::NOEXEC)) {
+        let step = format!("execute programs in {}, which is mounted with noexec", config.store);
+        return Err(Errno::ACCESS).step(step);
+    }
     Ok(config)
 }
 

@@ -51,12 +51,10 @@ pub fn probe() -> std::io::Result<Vec<ProbeResult>> {
     )?;
     let received = ipc::receive::<Vec<ProbeResult>>(&near)?;
     drop(near);
-    child.wait()?;
+    let status = child.wait()?;
     match received {
         Some((results, _)) => Ok(results),
-        None => {
-            Err(std::io::Error::other("the program does not begin with run_launcher_if_asked()"))
-        }
+        None => Err(std::io::Error::other(format!("the probe ended without a result ({status})"))),
     }
 }
 

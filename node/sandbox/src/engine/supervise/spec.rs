@@ -68,6 +68,7 @@ pub(crate) fn prepare(
         outputs_bytes: options.files_bytes,
         processes: options.processes_max,
         is_idle,
+        root: String::new(),
     };
     let encoded = ipc::encode_spec(&spec).map_err(PlanError::Spec)?;
     Ok((ipc::write_spec(&encoded)?, builder.small_files))

@@ -30,7 +30,8 @@ impl Stream {
         if rustix::process::geteuid().is_root() {
             // A job may open its standard output again, as /dev/stdout, and has to own it for that.
             let (user, group) = (Uid::from_raw(NOBODY), Gid::from_raw(NOBODY));
-            rustix::fs::fchown(&write, Some(user), Some(group))?;
+            // A root that may not do this runs its jobs as itself.
+            let _ = rustix::fs::fchown(&write, Some(user), Some(group));
         }
         Ok((Self { pipe: Some(File::from(read)), kept: Vec::new(), cut: 0 }, write))
     }
