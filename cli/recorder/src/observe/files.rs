@@ -183,6 +183,11 @@ impl<S: Supply> FileTrace<S> {
         }
         for (path, mut seen) in std::mem::take(&mut self.seen) {
             if !self.is_own(&path) {
+                if let Observation::Entry { found, .. } = &mut seen
+                    && self.supplier.is_some()
+                {
+                    found.links = Status::at(&path).map_or(found.links, |now| now.links);
+                }
                 let holds = match &seen {
                     // The command may have created entries.
                     Observation::Entry { content, .. } if path.is_dir() => {
@@ -391,8 +396,11 @@ impl<S: Supply> FileTrace<S> {
                     false => self.entries_before(place).map(|it| digest_of(&it)),
                 };
                 let has_changed = match Status::at(place) {
-                    // Another name of a file of the system does not matter.
-                    Some(now) if system::owns(place) => now.modified != found.modified,
+                    // Another name of a file of the system does not matter. Nor does one that a worker's store gives
+                    // to a large input of a sandbox.
+                    Some(now) if system::owns(place) || self.supplier.is_some() => {
+                        now.modified != found.modified
+                    }
                     now => now != Some(*found),
                 };
                 if is_file && has_changed {
@@ -558,6 +566,46 @@ mod tests {
                 (!is_own).then_some(Uncacheable::ChangedMeanwhile(file))
             );
         }
+    }
+
+    /// Stands for a sandbox whose inputs are all mounted.
+    struct Mounted;
+
+    impl Supply for Mounted {
+        fn user(&self) -> (u32, u32) {
+            (0, 0)
+        }
+
+        fn place(&mut self, _: &Path, _: &[std::ffi::OsString]) -> std::io::Result<()> {
+            Ok(())
+        }
+
+        fn fill(&mut self, _: &Path) -> std::io::Result<bool> {
+            Ok(false)
+        }
+
+        fn populate(&mut self, _: &Path) -> std::io::Result<()> {
+            Ok(())
+        }
+
+        fn entries(&self, _: &Path) -> Option<Entries> {
+            None
+        }
+    }
+
+    #[test]
+    fn the_store_of_a_worker_may_link_an_input_while_it_is_used() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Store::open(StoreOptions::new(directory.path().join("store"))).unwrap();
+        let (mut files, file) =
+            (FileTrace::new(Box::new(store), Some(Mounted)), directory.path().join("a"));
+        fs::write(&file, "library").unwrap();
+        for (access, link) in [(Access::Metadata, "b"), (Access::Content, "c")] {
+            files.observe(&file, access, Profile::NONE);
+            fs::hard_link(&file, directory.path().join(link)).unwrap();
+        }
+        files.check();
+        assert_eq!(files.require_cacheable(), Ok(()));
     }
 
     #[test]
