@@ -51,6 +51,8 @@ pub(super) fn job(order: &Order<'_>, args: &BurstArgs) -> String {
         "env": [{"name": TICKET_VARIABLE, "value": order.ticket}],
         "resources": {"requests": resources, "limits": resources},
         "securityContext": security,
+        // An image from a Dockerfile has a /tmp of root.
+        "volumeMounts": [{"name": "tmp", "mountPath": "/tmp"}],
         "terminationMessagePolicy": "FallbackToLogsOnError",
     });
     let pod = json!({
@@ -58,6 +60,7 @@ pub(super) fn job(order: &Order<'_>, args: &BurstArgs) -> String {
         "automountServiceAccountToken": false,
         "nodeSelector": {"kubernetes.io/os": "linux", "kubernetes.io/arch": ARCHITECTURE},
         "containers": [container],
+        "volumes": [{"name": "tmp", "emptyDir": {}}],
     });
     let life = args.target.start_timeout(args.max_lifetime) + args.max_lifetime;
     let job = json!({
