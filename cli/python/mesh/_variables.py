@@ -90,5 +90,18 @@ def report_to_recorder() -> None:
     for name in OF_INTERPRETER:
         if name not in os.environ:
             report(name)
-    watch(report, lambda: look_at("/.mesh/team/any-variable\n\n", 0))
+
+    def report_any() -> None:
+        look_at("/.mesh/team/any-variable\n\n", 0)
+
+    def missing_attribute(name: str) -> Any:
+        if name != "environ":
+            raise AttributeError(f"module 'posix' has no attribute {name!r}")
+        report_any()
+        return plain
+
+    # The reads of this dictionary cannot be watched.
+    plain = vars(sys.modules["posix"]).pop("environ")
+    vars(sys.modules["posix"])["__getattr__"] = missing_attribute
+    watch(report, report_any)
     look_at("/.mesh/team/variables-seen\n\n", 0)

@@ -18,7 +18,7 @@ pub(super) mod numbers {
         OPEN 2 STAT 4 FSTAT 5 LSTAT 6 MPROTECT 10 ACCESS 21 SHMGET 29 GETPID 39 SOCKET 41 CONNECT 42 BIND 49 EXECVE 59
         KILL 62 UNAME 63 SEMGET 64 MSGGET 68 TRUNCATE 76 GETCWD 79 CHDIR 80 RENAME 82 MKDIR 83 RMDIR 84 CREAT 85
         LINK 86 UNLINK 87 SYMLINK 88 READLINK 89 CHMOD 90 FCHMOD 91 CHOWN 92 FCHOWN 93 LCHOWN 94 PTRACE 101 GETUID 102
-        GETGID 104 GETEUID 107 GETEGID 108 SETPGID 109 GETPGRP 111 SETSID 112 GETSID 124 UTIME 132 MKNOD 133 STATFS 137
+        GETGID 104 GETEUID 107 GETEGID 108 SETPGID 109 GETPGRP 111 SETSID 112 GETSID 124 UTIME 132 MKNOD 133 STATFS 137 PRCTL 157
         CHROOT 161 MOUNT 165 SETXATTR 188 LSETXATTR 189 GETXATTR 191 LGETXATTR 192 LISTXATTR 194 LLISTXATTR 195
         REMOVEXATTR 197 LREMOVEXATTR 198 EXIT_GROUP 231 UTIMES 235 MQ_OPEN 240 INOTIFY_ADD_WATCH 254 OPENAT 257
         MKDIRAT 258 MKNODAT 259 FCHOWNAT 260 FUTIMESAT 261 FSTATAT 262 UNLINKAT 263 RENAMEAT 264 LINKAT 265
@@ -47,6 +47,7 @@ const ERANGE: Failure = Failure::Errno(34);
 const ENOSYS: Failure = Failure::Errno(38);
 
 const AF_UNIX: usize = 1;
+const PR_SET_NAME: u32 = 15;
 
 /// User and group of each job, and owner of its files.
 const ID: u32 = 1000;
@@ -111,8 +112,11 @@ unsafe fn answer_and_return(job: &Job, number: usize, arguments: Arguments) -> A
             FACCESSAT | FACCESSAT2 => {
                 let path = map(a, b)?;
                 call(number, &[a, path.address(), c, d])?;
-                let is_refused =
-                    |it: Status| it.is_protected() || it.is_input() && is_protected(a, &path);
+                let is_refused = |it: Status| {
+                    it.is_protected()
+                        || it.is_read_only()
+                        || it.is_input() && is_protected(a, &path)
+                };
                 if c & W_OK != 0 && status_of(a, &path, 0).is_ok_and(is_refused) {
                     Err(EROFS)
                 } else {
@@ -161,6 +165,8 @@ unsafe fn answer_and_return(job: &Job, number: usize, arguments: Arguments) -> A
 
             GETUID | GETEUID | GETGID | GETEGID => Ok(ID as usize),
             UNAME => call(number, &[a]).and_then(|_| write(a + 65, 65, b"mesh\0")).map(|_| 0),
+            // Perl ends if it cannot rename its process.
+            PRCTL if a as u32 == PR_SET_NAME => call(number, &arguments).or(Ok(0)),
             KILL if a as i32 == -1 => signal_others(b),
             SOCKET if a as u32 as usize != AF_UNIX => {
                 Err(Failure::Unmapped("opens a network socket"))

@@ -59,7 +59,7 @@ const FUNCTIONS: &[(&str, Function)] = &functions! {
     "bind" => BIND; "connect" => CONNECT; "getuid" => GETUID; "geteuid" => GETEUID; "getgid" => GETGID;
     "getegid" => GETEGID; "uname" => UNAME; "kill" => KILL; "setpgid" => SETPGID; "setsid" => SETSID;
     "shmget" => SHMGET; "semget" => SEMGET; "msgget" => MSGGET; "mq_open" => MQ_OPEN; "ptrace" => PTRACE;
-    "chroot" => CHROOT; "mount" => MOUNT; "unshare" => UNSHARE;
+    "chroot" => CHROOT; "prctl" => PRCTL; "mount" => MOUNT; "unshare" => UNSHARE;
     "__xstat __xstat64" => with(_, path, to) answer(STAT, &[path, to]);
     "__lxstat __lxstat64" => with(_, path, to) answer(LSTAT, &[path, to]);
     "__fxstat __fxstat64" => with(_, file, to) answer(FSTAT, &[file, to]);

@@ -210,7 +210,7 @@ pub enum EngineError {
     #[error("it demands the isolation `{0}`, which this machine does not have")]
     Isolation(Isolation),
     /// The job did something that a weaker engine cannot answer as a sandbox does.
-    #[error("it needs a sandbox instead of a container, because it {0}")]
+    #[error("it needs a sandbox, because it {0}")]
     NeedsSandbox(String),
     /// The thunk demands devices that the engine does not have.
     #[error(

@@ -92,6 +92,9 @@ for path in paths:
     found = [os.access(path, 0), libc.fopen(path, b'r'), libc.syscall(2, path, 0) >= 0, os.access(path, 0, dir_fd=os.open('.', 0))]
     assert not any(found), (path, found)
 assert os.listdir(up) == os.listdir('/') and os.path.realpath(up) == '/'
+assert not os.access('/bin/sh', os.W_OK)
+os.link('/bin/sh', 'shell')
+assert not os.access('shell', os.W_OK)
 # glibc opens these files for itself.
 assert not pwd.getpwall()
 os.environ['TZ'] = 'Europe/Berlin'
@@ -122,10 +125,10 @@ fn programs_scripts_and_links_have_their_own_paths() {
 fn limits_end_all_processes() {
     let world = World::new();
     // The child keeps the streams open, for whose end the engine waits.
-    let mut endless = world.script("sleep 600 & sleep 600", &["sleep"]);
+    let mut endless = world.script("while :; do :; done & wait", &[]);
     endless.limits.timeout_ms = 1000;
     assert_eq!(world.run(endless).exit, Exit::TimedOut);
-    assert_eq!(world.stdout_of(world.script("sleep 600 & echo left", &["sleep"])), "left\n");
+    assert_eq!(world.stdout_of(world.script("while :; do :; done & echo left", &[])), "left\n");
     let mut greedy = world.script("a=x; while :; do a=$a$a; done", &[]);
     greedy.limits.memory_bytes = Some(32 << 20);
     assert_eq!(world.run(greedy).exit, Exit::OutOfMemory);

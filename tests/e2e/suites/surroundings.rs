@@ -211,6 +211,14 @@ fn a_variable_counts_only_for_the_commands_that_may_read_it() {
         ("JOB_NUMBER", vec!["sh", "-c", "A=JOB; eval echo \\$${A}_NUMBER"], false),
         ("JOB_NUMBER", vec!["sh", "-c", "env | grep ^JOB"], false),
         ("JOB_NUMBER", vec!["sh", "script.sh"], false),
+        ("JOB_NUMBER", vec!["sh", "-c", "A=JOB; echo $((${A}_NUMBER))"], false),
+        ("JOB_NUMBER", vec!["grep", "-ac", "JOB_.*=2\\|$", "/proc/self/environ"], false),
+        ("JOB_NUMBER", python("import posix; print(posix.environ[b'JOB_' + b'NUMBER'])"), false),
+        (
+            "JOB_NUMBER",
+            python("import ctypes; ctypes.CDLL(None).getenv(b'JOB_' + b'NUMBER')"),
+            false,
+        ),
         ("JOB_NUMBER", python("import os; print(os.getenv('JOB_' + 'NUMBER'))"), false),
         ("JOB_NUMBER", python("import os; print(sorted(os.environ.items()))"), false),
         ("JOB_NUMBER", python("import os; os.system('env | grep ^JOB')"), false),
@@ -259,12 +267,15 @@ fn the_change_of_a_shared_module_reaches_the_tests_of_other_files() {
         ("a/conftest.py", "import lib\nlib.V = 2", 4),
         ("z/conftest.py", "from lib import change\nif True: change()", 2),
         ("a/test_a.py", "import lib as it\nsetattr(it, 'V', 2)", 4),
+        ("a/conftest.py", "import helper", 4),
+        ("z/test_z.py", "import lib\nIT = [it.change() for it in [lib]]", 2),
         ("z/test_z.py", "import os\nos.environ['V'] = '2'", 2),
     ] {
         let place = Place::with(&[
             ("lib.py", "V = 1\ndef change(): globals()['V'] = 2"),
             ("pytest.ini", "[pytest]\npythonpath = ."),
             ("checks", checks),
+            ("helper.py", "import lib\nlib.V = 2"),
             ("change", change),
         ]);
         place.shell(&format!(

@@ -16,9 +16,14 @@ def watch() -> None:
         if os.getpid() == own:
             look_at("/.mesh/chance/" + verdict, 0)
 
+    def on_event(event: str, arguments: "tuple[object, ...]") -> None:
+        if event == "ctypes.dlsym" and "env" in str(arguments[1]):
+            look_at("/.mesh/team/any-variable\n\n", 0)
+        chance.on_event(event, arguments)
+
     # The first handler runs last.
     atexit.register(report)
-    sys.addaudithook(chance.on_event)
+    sys.addaudithook(on_event)
     chance.begin(False)
 
 

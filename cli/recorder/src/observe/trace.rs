@@ -270,6 +270,9 @@ impl<S: Supply> Trace<S> {
             self.use_open_file(path);
         }
         let Some(path) = absolute(path) else { return };
+        if path.starts_with("/proc") && path.ends_with("environ") {
+            self.files.add_fact(Fact::Variable("*".to_owned()));
+        }
         let is_new_only = has(libc::O_CREAT) && has(libc::O_EXCL);
         let follows = !has(libc::O_NOFOLLOW) && !is_new_only;
         let Some(place) = self.files.resolve(&path, follows) else { return };

@@ -69,6 +69,11 @@ fn names_in(text: &str) -> Option<BTreeSet<String>> {
     if parts.iter().enumerate().any(is_source) || OPAQUE.iter().any(|it| names.contains(*it)) {
         return None;
     }
+    // Arithmetic takes the result of an expansion for a name.
+    let mut sums = text.split("$((").skip(1).map(|it| it.rsplit_once("))").map_or(it, |it| it.0));
+    if sums.any(|it| it.contains(['$', '`'])) || text.matches("$((").count() > 1 {
+        return None;
+    }
     names.retain(|_| text.contains('$'));
     (names.len() <= NAMES_MAX).then_some(names)
 }
@@ -82,7 +87,7 @@ mod tests {
         let names = |text| names_in(text).map(|it| Vec::from_iter(it).join(" "));
         assert_eq!(names("find . -name a > b").as_deref(), Some(""));
         assert_eq!(names("echo \"${A}\"$((B + 1))").as_deref(), Some("1 A B echo"));
-        for text in ["set", "a; . ./b", "eval echo \\$$1", "export -p"] {
+        for text in ["set", "a; . ./b", "eval echo \\$$1", "export -p", "echo $(($a + 1))"] {
             assert_eq!(names(text), None, "{text}");
         }
     }

@@ -131,6 +131,7 @@ impl ChangedVariables {
                 prefix.is_some_and(|it| has(&format!("{it}_\0")) || has(&format!("{it}_%")))
             };
             is_code && is_unknown_library(file) && (has("getenv\0") || has("environ\0"))
+                || is_python && has("ctypes") && has("getenv")
                 || self.names.iter().any(|name| has(name) || has_prefix_of(name))
         };
         *self.searched.entry(*content).or_insert_with(search)

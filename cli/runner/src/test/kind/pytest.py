@@ -193,7 +193,7 @@ class Lister(Plugin):
         super().__init__(scratch)
         self.first_path, self.paths, self.roots = list(sys.path), {}, {}
         # Each conftest.py and the collector of each file of tests, in the order of their imports.
-        self.imported = {}
+        self.imported, self.changes = {}, ImportChanges()
 
     def pytest_plugin_registered(self, plugin):
         if isinstance(plugin, type(sys)) and str(vars(plugin).get("__file__")).endswith("/conftest.py"):
@@ -229,7 +229,8 @@ class Lister(Plugin):
         loaded = {name: (root, first) for name, (root, first) in self.roots.items() if name in sys.modules}
         order = {path: at for at, path in enumerate(self.imported)}
         modules = {path: vars(it).get("_obj") if type(it) is pytest.Module else it for path, it in self.imported.items()}
-        changing = {path: it for path in modules if (it := packages_changed_by(modules[path])) is not None}
+        changing = {path: [] if path in self.changes.files else packages_changed_by(it) for path, it in modules.items()}
+        changing = {path: it for path, it in changing.items() if it is not None}
         for file in files:
             others = [it for it in changing if it != file and not (it.name == "conftest.py" and it.parent in file.parents)]
             earlier = [it for it in others if order[it] < order.get(file, 0)]
@@ -298,12 +299,6 @@ class Lister(Plugin):
             locks = ["pytest"] * self.is_serial + groups
             emit("test", {"name": item.nodeid, "file": file, "is_tied": bool(owners & previous), "locks": locks})
             previous, previous_path = owners, item.path
-
-
-def has_only_tests(directory, files):
-    """Returns true if a directory has no module but files of tests and a conftest.py."""
-    modules = (path for pattern in ("*.py", "*.so", "*/*.py") for path in pathlib.Path(directory).glob(pattern))
-    return all(path.name == "conftest.py" or path in files for path in modules)
 
 
 def may_use_request(function):
@@ -659,13 +654,6 @@ def function_of(name):
     """Returns the id of a test without its parameters."""
     file, _, rest = name.partition("::")
     return file, rest.partition("[")[0]
-
-
-def lacks_import(error):
-    """Returns true for an error about a module of a package that nobody has imported."""
-    package, name = getattr(error, "obj", None), getattr(error, "name", None)
-    is_about_package = isinstance(error, AttributeError) and isinstance(package, type(sys)) and isinstance(name, str)
-    return is_about_package and importlib.machinery.PathFinder.find_spec(name, list(vars(package).get("__path__", ()))) is not None
 
 
 def share_compiled_code(directory):

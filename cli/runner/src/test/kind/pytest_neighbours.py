@@ -1,10 +1,12 @@
 """Gives a file of tests the changes that other files make to shared modules. The driver follows in the same program.
 
 pytest imports all files before it runs a test, so that `lib.LIMIT = 2` in one of them holds for all. A process for one
-file therefore also imports those that have such a statement, in the order of the collection.
+file therefore also imports those that have such a statement, or whose change pytest_changes.py has seen, in the order
+of the collection.
 """
 
 import ast
+import importlib.machinery
 import pathlib
 import sys
 import warnings
@@ -98,3 +100,17 @@ def load_neighbours(config: "Any", neighbours: "list[tuple[str, list[str]]]") ->
     # Files outside of a package share this name.
     if own:
         sys.modules["conftest"] = own
+
+
+def has_only_tests(directory: str, files: "dict[pathlib.Path, object]") -> bool:
+    """Returns true if a directory has no module but files of tests and a conftest.py."""
+    modules = (path for pattern in ("*.py", "*.so", "*/*.py") for path in pathlib.Path(directory).glob(pattern))
+    return all(path.name == "conftest.py" or path in files for path in modules)
+
+
+def lacks_import(error: BaseException) -> bool:
+    """Returns true for an error about a module of a package that nobody has imported."""
+    package, name = getattr(error, "obj", None), getattr(error, "name", None)
+    if not (isinstance(error, AttributeError) and isinstance(package, type(sys)) and isinstance(name, str)):
+        return False
+    return importlib.machinery.PathFinder.find_spec(name, list(vars(package).get("__path__", ()))) is not None

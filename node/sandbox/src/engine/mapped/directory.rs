@@ -149,7 +149,10 @@ impl JobDirectory {
                 .map_err(|what| format!("loads {}, which {what}", shown(file).display()))?;
         }
         if count("+") != count("-") {
-            return Err("starts a program whose loader does not accept the mapper".to_owned());
+            return Err(
+                "ends a program while that starts, or has a loader that refuses the mapper"
+                    .to_owned(),
+            );
         }
         match self.read_only.changed() {
             Some(path) => Err(format!("changes {}, which is read-only", shown(path).display())),
