@@ -6,6 +6,7 @@ use std::os::fd::OwnedFd;
 use std::process::{Command, Stdio};
 
 use mesh_node::doctor::Status;
+use mesh_protocol::thunk::Isolation;
 use mesh_sandbox::{Engine, Exit, SandboxOptions, StartGate};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::process::{Pid, PidfdFlags};
@@ -131,11 +132,15 @@ pub(crate) fn wait_for_end(pidfds: &[OwnedFd]) {
 
 /// Script of a shell that does not end, with a daemon: a process in a session of its own whose parent has
 /// ended.
-const STAYS: &str = "(setsid sh -c 'echo ready; exec sleep 1000' &) ; sleep 1000";
+fn staying() -> String {
+    // With mapped paths, a new session is declined.
+    let session = if super::world::isolation() == Isolation::Mapped { "" } else { "setsid" };
+    format!("({session} sh -c 'echo ready; exec sleep 1000' &) ; sleep 1000")
+}
 
 fn timeout_kills_the_whole_tree() {
     let world = World::new();
-    let mut spec = world.script(STAYS, &["sleep"]);
+    let mut spec = world.script(&staying(), &["sleep"]);
     world.add_program(&mut spec, "/usr/bin/setsid");
     spec.function.environment.insert("PATH".to_owned(), "/bin:/usr/bin".to_owned());
     // Longer limits follow until the daemon has time to start, however busy this machine is.
@@ -433,7 +438,7 @@ fn the_launcher_ends_with_the_engine() {
 /// Prints the directory of its store, and runs a job that does not end. The test kills this process.
 pub(crate) fn be_the_victim() {
     let world = World::new();
-    let mut spec = world.script(STAYS, &["sleep"]);
+    let mut spec = world.script(&staying(), &["sleep"]);
     world.add_program(&mut spec, "/usr/bin/setsid");
     spec.function.environment.insert("PATH".to_owned(), "/bin:/usr/bin".to_owned());
     println!("{}", world.directory.path().display());
