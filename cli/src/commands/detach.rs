@@ -63,9 +63,13 @@ fn launch(
     let before = file.metadata().map_err(CliError::io(&log))?.len();
     let own = std::env::current_exe().map_err(CliError::io("/proc/self/exe"))?;
     let instead = |word: OsString| if word == "--detach" { "--detached".into() } else { word };
-    let mut child = mesh_watch::inherit_only_streams(&mut Command::new(&own))
+    let mut command = Command::new(&own);
+    // After `sudo -u`, the user may not even enter the directory in which the command runs.
+    if directory != Path::new(".") {
+        command.current_dir(directory);
+    }
+    let mut child = mesh_watch::inherit_only_streams(&mut command)
         .args(words.into_iter().map(instead))
-        .current_dir(directory)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(file)
