@@ -6,7 +6,7 @@ To use it in a scenario, set its path relative to the scenario:
     name = "external"
     command = ["python3", "../examples/policy.py"]
 
-The program reads one JSON object per line and answers each with one; docs/simulator.md documents the
+The program reads one JSON object per line and answers each with one; docs/simulator/own-policy.md documents the
 fields. The simulator shows its standard error.
 """
 

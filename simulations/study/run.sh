@@ -1,5 +1,5 @@
 #!/bin/sh
-# Writes the tables and figures of docs/study.md anew.
+# Writes the tables and figures of docs/simulator/study.md anew.
 #
 #   simulations/study/run.sh [MESH]      MESH is the program (default: a release build)
 set -eu

@@ -1,4 +1,4 @@
-"""Simulates the scenarios beside this file, and writes the tables and figures of docs/study.md. `run.sh` starts it."""
+"""Simulates the scenarios beside this file, and writes the tables and figures of docs/simulator/study.md. `run.sh` starts it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pandas
 from mesh import sim
 
 HERE = Path(__file__).parent
-DOCS = HERE.parents[1] / "docs"
+DOCS = HERE.parents[1] / "docs/simulator"
 DESKTOPS, BUILD = HERE / "desktops.toml", HERE / "build.toml"
 #: Settings of the first group of workers begin with this.
 WORKERS = "platform.hosts.1"

@@ -116,10 +116,9 @@ fn a_comparison_claims_no_more_than_its_data_show() {
 
 #[test]
 fn the_documented_scenario_runs() {
-    let guide = include_str!("../../docs/simulator.md");
+    let guide = include_str!("../../docs/simulator/scenarios.md");
     let toml = guide.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
-    let document =
-        Document::parse(&toml.replace("# see below", ""), "guide", Path::new("")).unwrap();
+    let document = Document::parse(toml, "guide", Path::new("")).unwrap();
     let scenario = Scenario::read(&document).unwrap();
     let summary = scenario.run(1).unwrap().summary;
     assert_eq!(summary.tasks, 1000);

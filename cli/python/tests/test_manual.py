@@ -26,5 +26,5 @@ def test_the_examples_for_functions(tmp_path):
 
 def test_the_examples_for_the_simulator(tmp_path):
     (tmp_path / "simulations").symlink_to(ROOT / "simulations")
-    assert run_examples("simulator-python.md", tmp_path)[0].startswith("The workload takes")
+    assert run_examples("simulator/python.md", tmp_path)[0].startswith("The workload takes")
     assert ">LongestFirst<" in (tmp_path / "makespan.svg").read_text()
