@@ -4,7 +4,7 @@ use mesh_protocol::sched::placement::PlacementName;
 use mesh_protocol::sched::policy_name::{PolicyNames, allowed};
 use mesh_protocol::sched::speculation::SpeculationName;
 
-use super::warnings::{ignored_by_edges, unused_settings};
+use super::warnings::{ignored_by_edges, unsteady_starts, unused_settings};
 use crate::config::{ConfigError, Document, Section, Unit};
 use crate::kernel::{SimDuration, SimTime};
 use crate::limits::AHEAD_MAX;
@@ -148,6 +148,7 @@ impl Scenario {
         if let Some(policy) = root.section("policy")? {
             scenario.warnings.extend(unused_settings(&scenario, &policy));
         }
+        scenario.warnings.extend(unsteady_starts(&scenario));
         Ok(scenario)
     }
 

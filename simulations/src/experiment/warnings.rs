@@ -1,9 +1,9 @@
-//! Warnings about settings that have no effect in their scenario.
+//! Warnings about settings that have no effect in their scenario, or that bias its results.
 
 use super::Scenario;
 use crate::config::Section;
 use crate::network::Model;
-use crate::platform::CacheState;
+use crate::platform::{CacheState, Churn, down_share};
 use crate::policy::{PolicyChoice, PolicyName};
 use crate::simulation::DataModel;
 use crate::workload::{Graph, ObjectId, ObjectOrigin};
@@ -74,6 +74,29 @@ pub(super) fn unused_settings(scenario: &Scenario, policy: &Section<'_>) -> Vec<
         matches!(scenario.policy, PolicyChoice::Named(PolicyName::Heft | PolicyName::Peft));
     if is_planned && scenario.workload.has_wide_tasks() {
         warnings.push("policy.name: the plan reserves one core for each task; tasks with more cores wait for them".to_owned());
+    }
+    warnings
+}
+
+/// Returns a warning for each random `churn` and `owner` that starts outside its steady state.
+pub(super) fn unsteady_starts(scenario: &Scenario) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (at, group) in scenario.platform.groups.iter().enumerate() {
+        if at == scenario.home && group.count == 1 && !scenario.workload.is_batch() {
+            continue;
+        }
+        for (key, churn, first, later) in
+            [("churn", &group.churn, "up", "down"), ("owner", &group.owner, "idle", "in use")]
+        {
+            if let Some(Churn::Random { up, down }) = churn {
+                warnings.push(format!(
+                    "{key} of the group {:?}: all hosts are {first} at the start, but {later} {:.1} % \
+                     of the time in the long run; {key}.steady = true starts them in that state",
+                    group.name,
+                    100.0 * down_share(up, down)
+                ));
+            }
+        }
     }
     warnings
 }

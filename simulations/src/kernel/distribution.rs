@@ -83,6 +83,33 @@ impl Distribution {
         }
     }
 
+    /// Draws the rest of the period that covers a random instant, in an endless series of periods of
+    /// this distribution: the residual life, with density P(X > x) / mean.
+    ///
+    /// An instant is more likely to fall into a long period. Most kinds therefore draw a period with
+    /// weights proportional to its length, and then a uniform share of it.
+    pub(crate) fn residual(&self, rng: &mut RandomStream) -> f64 {
+        let share = rng.unit_positive();
+        match *self {
+            Self::Constant(value) => share * value,
+            Self::Uniform { min, max } => {
+                let weight = rng.unit();
+                share * libm::hypot(min * libm::sqrt(1.0 - weight), max * libm::sqrt(weight))
+            }
+            Self::Exponential { .. } => self.sample(rng),
+            Self::LogNormal { cv, .. } => share * self.sample(rng) * (1.0 + cv * cv),
+            Self::Pareto { shape, min, max } => {
+                pareto_max(shape, min, share * self.mean()).min(max)
+            }
+            Self::Weibull { shape, scale } => {
+                share * scale * libm::pow(gamma(1.0 + 1.0 / shape, rng), 1.0 / shape)
+            }
+            Self::Bimodal { low, high, share: of_high } => {
+                share * if rng.unit() * self.mean() < high * of_high { high } else { low }
+            }
+        }
+    }
+
     /// Returns the lower bound of the samples.
     pub(crate) fn minimum(&self) -> f64 {
         match *self {
@@ -111,6 +138,33 @@ fn pareto_mean(shape: f64, min: f64, max: f64) -> f64 {
         return min * (1.0 + libm::log(max / min));
     }
     min + min / (shape - 1.0) * (1.0 - libm::pow(max / min, 1.0 - shape))
+}
+
+/// Returns the `max` at which [`pareto_mean`] is `mean`.
+fn pareto_max(shape: f64, min: f64, mean: f64) -> f64 {
+    let excess = mean / min - 1.0;
+    if excess <= 0.0 {
+        return mean;
+    }
+    if shape == 1.0 {
+        return min * libm::exp(excess);
+    }
+    min * libm::pow((1.0 - excess * (shape - 1.0)).max(0.0), 1.0 / (1.0 - shape))
+}
+
+/// Draws from the gamma distribution with scale 1 and a shape of at least 1, by the rejection method
+/// of Marsaglia and Tsang.
+fn gamma(shape: f64, rng: &mut RandomStream) -> f64 {
+    let centre = shape - 1.0 / 3.0;
+    loop {
+        let normal = rng.normal();
+        let root = 1.0 + normal / (3.0 * libm::sqrt(centre));
+        let cube = root * root * root;
+        let log_odds = normal * normal / 2.0 + centre * (1.0 - cube + libm::log(cube));
+        if cube > 0.0 && libm::log(rng.unit_positive()) <= log_odds {
+            return centre * cube;
+        }
+    }
 }
 
 #[cfg(test)]

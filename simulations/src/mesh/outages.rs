@@ -98,7 +98,7 @@ impl MeshSim<'_> {
     /// the outage.
     pub(super) fn on_host_down(&mut self, host: HostId) {
         let Some(member) = self.world.members[host.index()].take() else { return };
-        self.world.totals.departures += 1;
+        self.world.totals.count_departure(self.world.queue.now());
         self.world.incarnations[host.index()] += 1;
         for running in member.running.values() {
             if let Some(event) = running.event {

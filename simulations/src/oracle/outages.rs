@@ -49,7 +49,7 @@ impl OracleSim<'_> {
     pub(super) fn on_host_down(&mut self, host: HostId) {
         self.host_states[host.index()].up = false;
         self.update_free(host);
-        self.totals.departures += 1;
+        self.totals.count_departure(self.queue.now());
         self.replicas.host_down(host);
         self.host_states[host.index()].queue.clear();
         for key in self.host_states[host.index()].leases.clone() {

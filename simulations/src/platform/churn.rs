@@ -14,10 +14,18 @@ pub(super) const NEVER: SimTime = SimTime::from_ns(u64::MAX / 2);
 pub enum Churn {
     /// Alternating renewal process: every host is up at the start for a time drawn from `up`, then
     /// down for a time drawn from `down`, and so on. The process starts outside its stationary
-    /// state, since all hosts are up at the start.
+    /// state, since all hosts are up at the start; [`Self::Steady`] starts inside it.
     Random {
         /// Seconds from the end of an outage to the next. The literature fits exponential and
         /// Weibull distributions.
+        up: Distribution,
+        /// Duration of an outage, in seconds.
+        down: Distribution,
+    },
+    /// The same process, as if it had run forever before the start. At any time, a host is up with
+    /// probability mean(`up`) / (mean(`up`) + mean(`down`)).
+    Steady {
+        /// Seconds from the end of an outage to the next.
         up: Distribution,
         /// Duration of an outage, in seconds.
         down: Distribution,
@@ -27,6 +35,12 @@ pub enum Churn {
     Trace(Arc<OutageTrace>),
     /// State profile of SimGrid: all hosts of the group are down while its value is 0.
     Profile(Arc<Profile>),
+}
+
+/// Returns the share of the time that a host is down in the long run.
+pub(crate) fn down_share(up: &Distribution, down: &Distribution) -> f64 {
+    // This form is also right if one of the means is 0 or infinite.
+    1.0 / (1.0 + up.mean() / down.mean())
 }
 
 /// Recorded outages.
@@ -120,7 +134,7 @@ impl<'a> HostOutages<'a> {
     /// Creates the generator for host `within` of its group.
     fn new(churn: &'a Churn, rng: RandomStream, within: u32) -> Self {
         let node = match churn {
-            Churn::Random { .. } | Churn::Profile(_) => 0,
+            Churn::Random { .. } | Churn::Steady { .. } | Churn::Profile(_) => 0,
             Churn::Trace(outages) => within as usize % outages.nodes.len().max(1),
         };
         Self { churn, rng, node, next: 0 }
@@ -129,11 +143,22 @@ impl<'a> HostOutages<'a> {
     /// Returns start and end of the next outage of a host that is up at `now`, or `None` if it
     /// stays up.
     fn next(&mut self, now: SimTime) -> Option<(SimTime, SimTime)> {
+        let after = |up_s, down_s| {
+            let gone = now + SimDuration::from_seconds(up_s);
+            Some((gone, gone + SimDuration::from_seconds(down_s)))
+        };
+        let rng = &mut self.rng;
         match self.churn {
-            Churn::Random { up, down } => {
-                let gone = now + SimDuration::from_seconds(up.sample(&mut self.rng));
-                let back = gone + SimDuration::from_seconds(down.sample(&mut self.rng));
-                Some((gone, back))
+            Churn::Steady { up, down } if self.next == 0 => {
+                self.next = 1;
+                if rng.unit() < down_share(up, down) {
+                    after(0.0, down.residual(rng))
+                } else {
+                    after(up.residual(rng), down.sample(rng))
+                }
+            }
+            Churn::Random { up, down } | Churn::Steady { up, down } => {
+                after(up.sample(rng), down.sample(rng))
             }
             Churn::Trace(outages) => {
                 let absence = outages.nodes.get(self.node)?.get(self.next).copied();

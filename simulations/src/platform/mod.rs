@@ -13,7 +13,7 @@ mod profile;
 mod read;
 mod simgrid;
 
-pub(crate) use churn::Availability;
+pub(crate) use churn::{Availability, down_share};
 pub use churn::{Churn, Outage, OutageKind, OutageTrace};
 pub use hosts::{HostId, Hosts};
 pub use link::Link;

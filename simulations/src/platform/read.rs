@@ -289,7 +289,10 @@ fn read_churn(
                 "means of at least 1 ms together",
             ));
         }
-        Churn::Random { up, down }
+        match section.bool("steady")? {
+            Some(true) => Churn::Steady { up, down },
+            _ => Churn::Random { up, down },
+        }
     };
     section.finish()?;
     Ok(churn)

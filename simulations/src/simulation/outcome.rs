@@ -86,6 +86,13 @@ pub(crate) struct Totals {
     pub(crate) replicated: u64,
 }
 
+impl Totals {
+    /// Counts a host that goes down now. A host that is down from the start has not departed.
+    pub(crate) fn count_departure(&mut self, now: SimTime) {
+        self.departures += u64::from(now > SimTime::ZERO);
+    }
+}
+
 /// Metrics of a simulation. Sizes are in bytes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Summary {
