@@ -62,6 +62,15 @@ fn a_sweep_resumes_and_does_not_depend_on_the_number_of_threads() {
     fs::write(cells.join("00002.csv"), other).unwrap();
     assert_eq!(sweep(&[], one.path(), 2), (Progress { run: 3, found: 3 }, whole.clone()));
 
+    // A cell that was stored before the table got its last column is simulated again.
+    let count = whole.lines().next().unwrap().split(',').count() - 3;
+    let stored = fs::read_to_string(cells.join("00003.csv")).unwrap();
+    let (head, table) = stored.split_once('\n').unwrap();
+    let rows = table.lines().map(|row| format!("{}\n", row.rsplit_once(',').unwrap().0));
+    let older = head.replace(&format!("columns {count} "), "") + "\n" + &String::from_iter(rows);
+    fs::write(cells.join("00003.csv"), older).unwrap();
+    assert_eq!(sweep(&[], one.path(), 2), (Progress { run: 1, found: 5 }, whole.clone()));
+
     // Another setting makes another sweep.
     let (progress, changed) = sweep(&["workload.tasks=50"], one.path(), 2);
     assert_eq!(progress, Progress { run: 6, found: 0 });

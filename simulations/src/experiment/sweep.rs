@@ -14,6 +14,7 @@ use crate::config::{ConfigError, Document};
 use crate::limits::CELLS_MAX;
 use crate::policy::PolicyChoice;
 use crate::provenance::{InputFile, VERSION};
+use crate::simulation::Summary;
 
 /// Keys of a scenario, with the values of each.
 #[derive(Clone, Debug, Default)]
@@ -178,6 +179,8 @@ impl Sweep {
             let problem = format!("{size} combinations; at most {CELLS_MAX}");
             return Err(ConfigError::file("--over", problem));
         }
+        // Cells with other columns do not fit into one table, even if the version is the same.
+        let columns = Summary::default().columns().len();
         let cell = |values: Vec<String>| {
             let mut document = document.clone();
             for ((key, _), value) in grid.axes.iter().zip(&values) {
@@ -186,7 +189,7 @@ impl Sweep {
             let scenario = Scenario::read(&document)?;
             let hashes: String = scenario.inputs.iter().map(|file| file.sha256.as_str()).collect();
             let identity = format!(
-                "# mesh {VERSION} scenario {:016x} inputs {} seeds {seeds:?}",
+                "# mesh {VERSION} columns {columns} scenario {:016x} inputs {} seeds {seeds:?}",
                 document.fingerprint(),
                 Digest::of(hashes.as_bytes()).hex()
             );

@@ -51,6 +51,10 @@ impl Summary {
             ("replicated", self.replicated as f64),
             ("unfinished_tasks", self.unfinished_tasks as f64),
             ("unfinished_jobs", self.unfinished_jobs as f64),
+            ("bounded_slowdown_mean", self.bounded_slowdown.mean),
+            ("bounded_slowdown_p50", self.bounded_slowdown.p50),
+            ("bounded_slowdown_p95", self.bounded_slowdown.p95),
+            ("bounded_slowdown_p99", self.bounded_slowdown.p99),
         ]
     }
 }

@@ -249,7 +249,7 @@ impl OracleSim<'_> {
         self.records[task.index()] = TaskRecord {
             host: lease.host,
             attempts: state.attempts,
-            ready: state.ready_at,
+            ready: std::mem::replace(&mut state.ready_at, SimTime::MAX),
             placed: lease.placed,
             started: lease.started,
             finished: lease.finished,

@@ -64,6 +64,7 @@ pub(super) struct TaskState {
     pub(super) missing: u32,
     /// Number of times that the task was placed.
     pub(super) attempts: u32,
+    /// Time at which the task first became ready; [`SimTime::MAX`] before that, and after its receipt.
     pub(super) ready_at: SimTime,
 }
 
@@ -215,7 +216,7 @@ impl<'a> OracleSim<'a> {
                 phase: Phase::Unrevealed,
                 missing,
                 attempts: 0,
-                ready_at: SimTime::ZERO,
+                ready_at: SimTime::MAX,
             });
         }
     }
@@ -276,7 +277,7 @@ impl<'a> OracleSim<'a> {
         let state = &mut self.tasks[task.index()];
         if state.missing == 0 && matches!(state.phase, Phase::Waiting | Phase::Orphaned) {
             state.phase = Phase::Ready;
-            state.ready_at = now;
+            state.ready_at = state.ready_at.min(now);
             self.updates.ready.push(task);
             self.changed = true;
         }

@@ -25,8 +25,7 @@ struct Tier {
 }
 
 impl Capacity {
-    /// Computes the capacity. `paths` has the longest chain of each job.
-    pub(super) fn new(setup: &Setup<'_>, hosts: &Hosts, paths: &[f64]) -> Self {
+    pub(super) fn new(setup: &Setup<'_>, hosts: &Hosts) -> Self {
         let Setup { platform, graph, .. } = setup;
         let mut memories: Vec<u64> = platform.groups.iter().map(|group| group.memory).collect();
         memories.sort_unstable_by_key(|memory| Reverse(*memory));
@@ -63,7 +62,7 @@ impl Capacity {
             bound_s = bound_s.max(all.work_s / all.power);
         }
         let first = setup.first_arrival();
-        let chains = graph.jobs().iter().zip(paths);
+        let chains = graph.jobs().iter().zip(graph.critical_paths());
         let chains = chains.map(|(job, path)| (job.arrival - first).seconds() + path / all.fastest);
         Self { cores: all.cores, bound_s: chains.fold(bound_s, f64::max) }
     }

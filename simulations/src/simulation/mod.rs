@@ -7,6 +7,7 @@ mod history;
 pub(crate) mod memory;
 mod outcome;
 mod setup;
+mod slowdown;
 
 pub(crate) use cutoff::{Remainder, counted};
 pub use error::RunError;

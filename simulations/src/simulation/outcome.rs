@@ -1,6 +1,7 @@
 //! Output of a simulation.
 
 use super::bound::Capacity;
+use super::slowdown::{JobTimes, fairness};
 use super::{History, Remainder, RunError, Setup};
 use crate::kernel::SimTime;
 use crate::platform::{HostId, Hosts};
@@ -13,7 +14,7 @@ pub struct TaskRecord {
     pub host: HostId,
     /// Number of times that it was placed.
     pub attempts: u32,
-    /// Time at which all inputs existed.
+    /// Time at which all inputs first existed. An aborted lease does not reset it.
     pub ready: SimTime,
     /// Time at which it was leased.
     pub placed: SimTime,
@@ -94,7 +95,7 @@ impl Totals {
 }
 
 /// Metrics of a simulation. Sizes are in bytes.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Default)]
 pub struct Summary {
     /// Time from the first arrival until the last result has reached its user, in seconds; until the
     /// horizon if jobs are unfinished.
@@ -106,6 +107,7 @@ pub struct Summary {
     /// Makespan over lower bound.
     pub ratio: f64,
     /// Busy core-seconds over the core-seconds of all hosts on which a task fits, until the end.
+    /// Checks do not count as busy, and hosts count even while they are down.
     pub utilisation: f64,
     /// Bytes of completed transfers.
     pub bytes_moved: u64,
@@ -148,8 +150,12 @@ pub struct Summary {
     pub latency_s: Quantiles,
     /// Seconds from ready to the start on a core, over the tasks.
     pub wait_s: Quantiles,
-    /// Time from a job's arrival to its end, over its longest chain on cores of speed 1.
+    /// Time from a job's arrival to its end, over its run time. The run time of a batch job is the
+    /// duration of its last execution. That of a graph is its longest chain, or its work spread over
+    /// all cores if that is longer, with each task at the speed of the host that executed it.
     pub slowdown: Quantiles,
+    /// Slowdown with run times of at least 10 s, and at least 1.
+    pub bounded_slowdown: Quantiles,
     /// Jain's index of the users' mean slowdowns: 1 if all are equal, 1/users if one user gets
     /// everything.
     pub fairness: f64,
@@ -236,9 +242,7 @@ impl FinalState<'_> {
         let last = self.job_done_at.iter().copied().max().unwrap_or(first);
         let last = if left.is_some() { self.setup.horizon.max(first) } else { last };
         let makespan_s = (last - first).seconds();
-        let paths = graph.critical_paths();
-        let Capacity { cores, bound_s: lower_bound_s } =
-            Capacity::new(self.setup, self.hosts, &paths);
+        let Capacity { cores, bound_s: lower_bound_s } = Capacity::new(self.setup, self.hosts);
         let unfinished = left.as_ref().map_or(&[][..], |left| &left.tasks);
         for task in unfinished {
             let record = &mut records[task.index()];
@@ -250,13 +254,15 @@ impl FinalState<'_> {
                 .filter(|(at, _)| unfinished.binary_search(&TaskId(*at)).is_err());
             self.quantiles(done.map(|(_, r)| (to(r) - from(r)).seconds()).collect())
         };
-        let (slowdown, fairness) = self.slowdowns(&paths);
+        let jobs = self.job_times(&records, cores);
+        let slowdown = self.quantiles(jobs.iter().filter_map(JobTimes::slowdown).collect());
         let summary = Summary {
             makespan_s,
             lower_bound_s,
             ratio: if lower_bound_s > 0.0 { makespan_s / lower_bound_s } else { 1.0 },
             utilisation: if makespan_s > 0.0 {
-                self.totals.busy_core_s / (cores * makespan_s)
+                // Checks take no cores from tasks, and may run on hosts that do not count.
+                (self.totals.busy_core_s - self.totals.checked_core_s) / (cores * makespan_s)
             } else {
                 0.0
             },
@@ -284,7 +290,8 @@ impl FinalState<'_> {
             latency_s: seconds(|r| r.ready, |r| r.received),
             wait_s: seconds(|r| r.ready, |r| r.started),
             slowdown,
-            fairness,
+            bounded_slowdown: self.quantiles(jobs.iter().map(JobTimes::bounded_slowdown).collect()),
+            fairness: if slowdown.mean.is_nan() { f64::NAN } else { fairness(&jobs) },
             events: self.events,
             evicted_bytes: self.totals.evicted,
             replicated: self.totals.replicated,
@@ -297,40 +304,12 @@ impl FinalState<'_> {
         Outcome { summary, tasks: records, unfinished, cutoff, warnings: Vec::new(), history }
     }
 
-    /// Returns true if the horizon has left a sample without values.
-    fn is_unknown(&self, values: &[f64]) -> bool {
-        values.is_empty() && self.job_left.iter().any(|left| *left > 0)
-    }
-
+    /// Returns NaN if the horizon has left the sample without values.
     fn quantiles(&self, values: Vec<f64>) -> Quantiles {
-        match self.is_unknown(&values) {
+        match values.is_empty() && self.job_left.iter().any(|left| *left > 0) {
             true => Quantiles { mean: f64::NAN, p50: f64::NAN, p95: f64::NAN, p99: f64::NAN },
             false => Quantiles::of(values),
         }
-    }
-
-    fn slowdowns(&self, paths: &[f64]) -> (Quantiles, f64) {
-        let jobs = self.setup.graph.jobs();
-        let mut by_job = Vec::with_capacity(jobs.len());
-        let mut by_user = std::collections::BTreeMap::new();
-        let ends = self.job_done_at.iter().zip(self.job_left);
-        for ((job, path), (done, left)) in jobs.iter().zip(paths).zip(ends) {
-            if job.tasks.is_empty() || *path <= 0.0 || *left > 0 {
-                continue;
-            }
-            let slowdown = (*done - job.arrival).seconds() / path;
-            by_job.push(slowdown);
-            let (sum, count) = by_user.entry(job.user).or_insert((0.0, 0.0));
-            *sum += slowdown;
-            *count += 1.0;
-        }
-        let users = by_user.len() as f64;
-        let means = by_user.values().map(|(sum, count)| sum / count);
-        let sum: f64 = means.clone().sum();
-        let squares: f64 = means.map(|mean| mean * mean).sum();
-        let fairness = if squares > 0.0 { sum * sum / (users * squares) } else { 1.0 };
-        let fairness = if self.is_unknown(&by_job) { f64::NAN } else { fairness };
-        (self.quantiles(by_job), fairness)
     }
 }
 

@@ -229,6 +229,11 @@ impl Graph {
 
     /// Returns the seconds of each job's longest chain on cores of speed 1, without transfers.
     pub fn critical_paths(&self) -> Vec<f64> {
+        self.longest_chains(|task| self.task(task).work_s)
+    }
+
+    /// Returns the length of each job's longest chain, given the length of each task.
+    pub(crate) fn longest_chains(&self, length: impl Fn(TaskId) -> f64) -> Vec<f64> {
         let mut rank = vec![0.0_f64; self.tasks.len()];
         let mut longest = vec![0.0_f64; self.jobs.len()];
         for (at, task) in self.tasks.iter().enumerate().rev() {
@@ -236,7 +241,7 @@ impl Graph {
             let after = self.outputs(id).flat_map(|object| self.consumers(object));
             let after = after.chain(self.reveals(id));
             let tail = after.map(|next| rank[next.index()]).fold(0.0, f64::max);
-            rank[at] = task.work_s + tail;
+            rank[at] = length(id) + tail;
             let job = &mut longest[task.job.index()];
             *job = job.max(rank[at]);
         }

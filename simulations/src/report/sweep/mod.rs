@@ -30,8 +30,9 @@ const fn metric(
 }
 
 /// Metrics of a stream of jobs, whose makespan says little more than the last arrival.
-const OF_JOBS: [Metric; 2] = [
+const OF_JOBS: [Metric; 3] = [
     metric("slowdown_mean", "slowdown", "mean slowdown", Quantity::Plain),
+    metric("bounded_slowdown_mean", "bounded-slowdown", "mean bounded slowdown", Quantity::Plain),
     metric("wait_mean_s", "wait", "mean wait", Quantity::Seconds),
 ];
 const METRICS: [Metric; 8] = [
