@@ -71,7 +71,8 @@
 //! - M/M/c queues wait as long as Erlang's formula predicts, within 1 %, and each job as long as
 //!   the recursion of Kiefer and Wolfowitz predicts;
 //! - identical tasks, chains and shared links take exactly the time that arithmetic gives;
-//! - 27 makespans of three workflows with 1,000 tasks, on three sets of hosts and three networks,
+//! - 54 makespans of three workflows with 1,000 tasks, on three sets of hosts and three networks, with
+//!   late and early transfers,
 //!   equal SimGrid's within 1e-6 (`validation/`), and so do 12 on platform files under CM02 and LV08;
 //! - a thousand sleeps on 33 real nodes, all on one machine, take the measured time within a tenth,
 //!   if the cost of the machine is calibrated with a recording of other thunks

@@ -17,11 +17,21 @@ use mesh_simulations::workload::TaskId;
 struct RoundRobin {
     /// Next task of each host.
     next: Vec<u32>,
+    plans: Vec<Placement>,
 }
 
 impl Policy for RoundRobin {
     fn name(&self) -> &'static str {
         "round-robin"
+    }
+
+    fn on_tasks_revealed(&mut self, view: &View<'_>, tasks: &[TaskId]) {
+        let plan = |&task: &TaskId| Placement { task, host: HostId(task.0 % view.hosts() as u32) };
+        self.plans.extend(tasks.iter().map(plan));
+    }
+
+    fn take_plans(&mut self) -> Vec<Placement> {
+        std::mem::take(&mut self.plans)
     }
 
     fn on_task_ready(&mut self, _view: &View<'_>, _task: TaskId) {}
@@ -71,18 +81,18 @@ fn makespans_equal_those_of_simgrid() {
     let mut golden = csv::Reader::from_path(directory.join("simgrid_golden.csv")).unwrap();
     let mut count = 0;
     let mut worst = 0.0_f64;
-    for row in golden.deserialize::<(String, String, String, f64)>() {
-        let (workflow, hosts, network, expected) = row.unwrap();
-        let text = scenario(&workflow, &hosts, &network);
+    for row in golden.deserialize::<(String, String, String, String, f64)>() {
+        let (workflow, hosts, network, transfers, expected) = row.unwrap();
+        let text = scenario(&workflow, &hosts, &network) + &format!("transfers = '{transfers}'");
         let document = Document::parse(&text, "golden", &directory).unwrap();
         let scenario = Scenario::read(&document).unwrap();
         let seen = scenario.run_with(1, &mut RoundRobin::default()).unwrap().summary.makespan_s;
         let error = (seen / expected - 1.0).abs();
-        println!("{workflow} {hosts} {network}: {seen} {expected} {error:.1e}");
+        println!("{workflow} {hosts} {network} {transfers}: {seen} {expected} {error:.1e}");
         worst = worst.max(error);
         count += 1;
     }
-    assert_eq!(count, 27);
+    assert_eq!(count, 54);
     assert!(worst <= 1e-6, "relative error {worst:.1e}");
 }
 

@@ -2,15 +2,17 @@
 """Simulates the workflows with SimGrid and prints simgrid_golden.csv: simgrid_golden.py > simgrid_golden.csv
 
 Needs Debian's python3-simgrid 3.32. Task n of a workflow runs on host n modulo the number of hosts. Each
-host executes its tasks in order on one core. For each task it first fetches all inputs that tasks on other
-hosts made, with one transfer per input (edges, no caches). Network models: transfers that do not affect each
-other (constant), one link shared by all transfers (shared), one link per host and direction (star).
+host executes its tasks in order on one core. Each input that a task on another host made needs one transfer
+(edges, no caches). It starts when the turn of its reader has come (late), or when its maker ends, as in
+SimGrid's own graphs of activities (early). Network models: transfers that do not affect each other (constant),
+one link shared by all transfers (shared), one link per host and direction (star).
 
 SimGrid's defaults are not a plain max-min model: LV08 scales latencies and bandwidths, the TCP window
 limits flows, acknowledgements use bandwidth, and the precision is low. CM02 and the settings below disable
 these effects.
 """
 
+import itertools
 import json
 import pathlib
 import subprocess
@@ -46,8 +48,8 @@ def read(workflow):
     ]
 
 
-def simulate(workflow, speeds, network):
-    from simgrid import Actor, Comm, Engine, Link, LinkInRoute, NetZone, Semaphore, this_actor
+def simulate(workflow: str, speeds: list[float], network: str, is_early: bool) -> float:
+    from simgrid import Actor, Barrier, Comm, Engine, Link, LinkInRoute, NetZone, Semaphore, this_actor
 
     engine = Engine(
         [
@@ -89,21 +91,34 @@ def simulate(workflow, speeds, network):
         for parent in task["parents"]:
             children[parent] += 1
     place = lambda n: n % len(hosts)
+    edges_from: list[list[tuple[int, int]]] = [[] for _ in tasks]
+    for reader, task in enumerate(tasks):
+        for maker, size in task["inputs"]:
+            edges_from[maker].append((reader, size))
+    incoming: list[list[Comm]] = [[] for _ in tasks]
+    # The end of an actor would cancel the transfers that it has started.
+    end = Barrier(len(hosts))
+
+    def send(maker: int, reader: int, size: int) -> None:
+        if place(maker) != place(reader):
+            incoming[reader].append(Comm.sendto_async(hosts[place(maker)], hosts[place(reader)], size))
 
     def work(host):
         for n in range(host, len(tasks), len(hosts)):
             task = tasks[n]
             for parent in task["parents"]:
                 done[parent].acquire()
-            transfers = [
-                Comm.sendto_async(hosts[place(maker)], hosts[host], size)
-                for maker, size in task["inputs"]
-                if place(maker) != host
-            ]
-            Comm.wait_all(transfers)
+            if not is_early:
+                for maker, size in task["inputs"]:
+                    send(maker, n, size)
+            Comm.wait_all(incoming[n])
             this_actor.execute(task["work"] * FLOPS)
+            if is_early:
+                for reader, size in edges_from[n]:
+                    send(n, reader, size)
             for _ in range(children[n]):
                 done[n].release()
+        end.wait()
 
     for n, host in enumerate(hosts):
         Actor.create(f"w{n}", host, work, n)
@@ -111,19 +126,17 @@ def simulate(workflow, speeds, network):
     return Engine.clock
 
 
-def main():
+def main() -> None:
     if len(sys.argv) > 1:
-        workflow, hosts, network = sys.argv[1:]
-        print(f"{simulate(workflow, HOSTS[hosts], network):.9f}")
+        workflow, hosts, network, transfers = sys.argv[1:]
+        print(f"{simulate(workflow, HOSTS[hosts], network, transfers == 'early'):.9f}")
         return
-    print("workflow,hosts,network,makespan_s", flush=True)
-    for workflow in WORKFLOWS:
-        for hosts in HOSTS:
-            for network in NETWORKS:
-                # SimGrid allows one engine per process.
-                command = [sys.executable, __file__, workflow, hosts, network]
-                made = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True)
-                print(f"{workflow},{hosts},{network},{made.stdout.split()[-1]}", flush=True)
+    print("workflow,hosts,network,transfers,makespan_s", flush=True)
+    for transfers, *rest in itertools.product(["late", "early"], WORKFLOWS, HOSTS, NETWORKS):
+        # SimGrid allows one engine per process.
+        command = [sys.executable, __file__, *rest, transfers]
+        made = subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True)
+        print(*rest, transfers, made.stdout.split()[-1], sep=",", flush=True)
 
 
 main()

@@ -10,7 +10,7 @@ use crate::kernel::{SimDuration, SimTime};
 use crate::limits::AHEAD_MAX;
 use crate::mesh::{self, ClaimProtocol, Options, ProtocolPolicies, TaskKind};
 use crate::network::Model;
-use crate::oracle;
+use crate::oracle::{self, TransferStart};
 use crate::platform::{HostGroup, Platform};
 use crate::policy::{Estimates, PROBES_MAX, Policy, PolicyChoice};
 use crate::provenance::{self, InputFile};
@@ -45,6 +45,7 @@ pub struct Scenario {
     pub(super) network: Model,
     pub(super) data: DataModel,
     pub(super) ahead: u32,
+    pub(super) transfers: TransferStart,
     pub(super) home: usize,
     horizon: SimTime,
 }
@@ -91,7 +92,8 @@ impl Scenario {
         let mut workload =
             Workload::read(&root.need("workload", workload, "a table [workload]")?)?;
         workload.fit(&mut platform, is_protocol, &root)?;
-        let (policy, ways, estimates, ahead) = read_policy(&root, is_protocol, &workload)?;
+        let (policy, ways, estimates, ahead, transfers) =
+            read_policy(&root, is_protocol, &workload)?;
         let protocol =
             is_protocol.then(|| read_protocol(&root, &platform, &policy, ways)).transpose()?;
         let horizon = root.number("horizon", Unit::Seconds, 1.0..=1e9)?;
@@ -113,6 +115,7 @@ impl Scenario {
             network,
             data: root.choice("data", &data)?.unwrap_or(DataModel::Objects),
             ahead,
+            transfers,
             home: read_home(&root, &platform)?,
             horizon: SimTime::ZERO + SimDuration::from_seconds(horizon),
             platform,
@@ -165,7 +168,7 @@ impl Scenario {
             Some((policies, options)) => {
                 mesh::simulate_as(setup, *policies, options, self.task_kind, self.history)?
             }
-            None => oracle::simulate(setup, self.policy.make().as_mut())?,
+            None => oracle::simulate_with(setup, self.policy.make().as_mut(), self.transfers)?,
         };
         outcome
             .warnings
@@ -185,7 +188,7 @@ impl Scenario {
         seed: u64,
         policy: &mut dyn Policy,
     ) -> Result<Outcome, RunError> {
-        oracle::run(self.setup(graph, seed), policy)
+        oracle::simulate_with(self.setup(graph, seed), policy, self.transfers)?.before(self.horizon)
     }
 
     fn setup<'a>(&'a self, graph: &'a Graph, seed: u64) -> Setup<'a> {
@@ -214,7 +217,7 @@ fn read_policy(
     root: &Section<'_>,
     is_protocol: bool,
     workload: &Workload,
-) -> Result<(PolicyChoice, ProtocolKeys, Estimates, u32), ConfigError> {
+) -> Result<(PolicyChoice, ProtocolKeys, Estimates, u32, TransferStart), ConfigError> {
     let section = root.section("policy")?;
     let section = root.need("policy", section, "a table [policy]")?;
     let claims = read_claims(&section, is_protocol)?;
@@ -266,12 +269,15 @@ fn read_policy(
         }
     };
     let ahead = section.integer("ahead", 0..=AHEAD_MAX)?.unwrap_or(0) as u32;
+    let starts = [("late", TransferStart::Late), ("early", TransferStart::Early)];
+    let transfers = section.choice("transfers", &starts)?.unwrap_or_default();
     section.finish()?;
     Ok((
         name,
         ProtocolKeys { claims, check_permille, confirms_all: confirms_all.unwrap_or(false) },
         estimates,
         ahead,
+        transfers,
     ))
 }
 

@@ -3,6 +3,7 @@
 use super::Scenario;
 use crate::config::Section;
 use crate::network::Model;
+use crate::oracle::TransferStart;
 use crate::platform::{CacheState, Churn, down_share};
 use crate::policy::{PolicyChoice, PolicyName};
 use crate::simulation::DataModel;
@@ -28,6 +29,15 @@ pub(super) fn unused_settings(scenario: &Scenario, policy: &Section<'_>) -> Vec<
             warn("policy.ahead", "in the protocol, workers choose how many leases they prefetch");
         } else if scenario.ahead > 0 && has_queues {
             warn("policy.ahead", "this policy has its own queues");
+        }
+    }
+    let is_planned =
+        matches!(scenario.policy, PolicyChoice::Named(PolicyName::Heft | PolicyName::Peft));
+    if scenario.transfers == TransferStart::Early {
+        if scenario.protocol.is_some() {
+            warn("policy.transfers", "in the protocol, workers fetch the inputs of their leases");
+        } else if !is_planned && matches!(scenario.policy, PolicyChoice::Named(_)) {
+            warn("policy.transfers", "this policy chooses a host only when a task is ready");
         }
     }
     let is_fast = scenario.protocol.is_none() && scenario.network == Model::Constant;
@@ -70,8 +80,6 @@ pub(super) fn unused_settings(scenario: &Scenario, policy: &Section<'_>) -> Vec<
             warn(&format!("platform.machines.{at}"), "no group of hosts names this machine");
         }
     }
-    let is_planned =
-        matches!(scenario.policy, PolicyChoice::Named(PolicyName::Heft | PolicyName::Peft));
     if is_planned && scenario.workload.has_wide_tasks() {
         warnings.push("policy.name: the plan reserves one core for each task; tasks with more cores wait for them".to_owned());
     }

@@ -1,9 +1,8 @@
 //! Fetches of objects: the choice of a source, and the arrival.
 
-use super::lease::Lease;
 use super::slab::Key;
 use super::state::{OracleEvent, OracleSim};
-use super::transfers::Transfer;
+use super::transfers::{Receiver, Transfer};
 use crate::kernel::{Purpose, RandomStream, SimDuration};
 use crate::platform::HostId;
 use crate::simulation::{DataModel, TransferRecord};
@@ -13,13 +12,18 @@ use crate::workload::{ObjectId, ObjectOrigin};
 const SOURCES_MAX: usize = 8;
 
 impl OracleSim<'_> {
-    /// Fetches an object for a lease, or as a result if `lease` is `None`. If a transfer of the
-    /// object to this host is in progress, the lease waits for that one.
-    pub(super) fn fetch(&mut self, object: ObjectId, to: HostId, lease: Option<Key<Lease>>) {
+    /// Starts a transfer of an object and returns it. If one to this host is in progress, the receiver
+    /// joins that one instead.
+    pub(super) fn fetch(
+        &mut self,
+        object: ObjectId,
+        to: HostId,
+        receiver: Receiver,
+    ) -> Option<Key<Transfer>> {
         let bytes = self.setup.graph.object(object).bytes;
-        if let Some(key) = self.transfers.add(&mut self.replicas, (object, bytes), to, lease) {
-            self.start_transfer(key);
-        }
+        let key = self.transfers.add(&mut self.replicas, (object, bytes), to, receiver)?;
+        self.start_transfer(key);
+        Some(key)
     }
 
     /// Starts a transfer from the least busy source. Without a source, retries after the detection
@@ -86,6 +90,9 @@ impl OracleSim<'_> {
         for lease in transfer.waiters {
             self.on_input_received(lease, std::mem::take(&mut share));
         }
+        if let Some(task) = transfer.planned_for {
+            self.early.on_arrived(task, transfer.object, transfer.to, share);
+        }
         if transfer.is_result
             && let ObjectOrigin::Product(task) = self.setup.graph.object(transfer.object).origin
         {
@@ -93,14 +100,16 @@ impl OracleSim<'_> {
         }
     }
 
-    /// Looks for a source again; without one, marks the object as lost.
+    /// Looks for a source again; without one, marks the object as lost if anybody waits for it.
     pub(super) fn on_transfer_retry(&mut self, key: Key<Transfer>) {
         let Some(transfer) = self.transfers.set_event(key, None) else { return };
-        let (object, to) = (transfer.object, transfer.to);
+        let (object, to, is_awaited) = (transfer.object, transfer.to, transfer.is_awaited());
         if self.choose_source(object, to).is_some() {
             self.start_transfer(key);
-        } else {
+        } else if is_awaited {
             self.mark_lost(object);
+        } else {
+            self.transfers.remove(&mut self.replicas, key);
         }
     }
 }

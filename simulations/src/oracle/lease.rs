@@ -2,6 +2,7 @@
 
 use super::slab::Key;
 use super::state::{OracleEvent, OracleSim, Phase};
+use super::transfers::Receiver;
 use crate::kernel::{EventId, SimDuration, SimTime};
 use crate::platform::HostId;
 use crate::simulation::{DataModel, TaskRecord};
@@ -81,6 +82,7 @@ impl OracleSim<'_> {
         let state = &mut self.tasks[task.index()];
         state.phase = Phase::Leased(key);
         state.attempts += 1;
+        self.early.on_placed(task);
         self.send_control(key, OracleEvent::LeaseReceived(key));
         Ok(())
     }
@@ -146,9 +148,8 @@ impl OracleSim<'_> {
         let (task, host) = (lease.task, lease.host);
         let mut pending = 0;
         for &input in self.setup.graph.inputs(task) {
-            if self.needs_fetch(host, input) {
+            if self.needs_fetch(host, input) && self.await_input(key, (task, input, host)) {
                 pending += 1;
-                self.fetch(input, host, Some(key));
             }
         }
         let Some(lease) = self.leases.get_mut(key) else { return };
@@ -158,7 +159,7 @@ impl OracleSim<'_> {
         }
     }
 
-    fn needs_fetch(&self, host: HostId, input: ObjectId) -> bool {
+    pub(super) fn needs_fetch(&self, host: HostId, input: ObjectId) -> bool {
         match self.setup.data {
             DataModel::Objects => !self.has_object(host, input),
             DataModel::Edges => {
@@ -254,7 +255,7 @@ impl OracleSim<'_> {
             started: lease.started,
             finished: lease.finished,
             received: self.queue.now(),
-            fetched: lease.fetched,
+            fetched: lease.fetched + self.early.take_bytes(task),
         };
         self.tasks_left -= 1;
         self.updates.done.push((task, lease.host));
@@ -281,6 +282,7 @@ impl OracleSim<'_> {
                 if state.phase == Phase::Waiting {
                     self.update_ready(consumer);
                 }
+                self.send_early(consumer, object);
             }
         }
     }
@@ -297,7 +299,7 @@ impl OracleSim<'_> {
             && !self.has_object(home, object)
         {
             self.job_left[job.index()] += 1;
-            self.fetch(object, home, None);
+            self.fetch(object, home, Receiver::User);
         }
     }
 

@@ -4,7 +4,8 @@
 //! Life of a task: it is *ready* when all its inputs exist. The policy *places* it, which leases it
 //! to a host. The lease travels for `control_latency`. The host fetches the missing inputs, waits
 //! for a core, starts a sandbox and executes the task. The receipt travels back, and the outputs
-//! exist.
+//! exist. If the policy plans the host in advance, the inputs may travel earlier
+//! ([`Policy::take_plans`]).
 //!
 //! A task may occupy several cores of its host. A batch job may occupy cores of several hosts, and
 //! is lost if any of them goes down.
@@ -18,6 +19,7 @@
 //! the cost of decisions, gossip and claims (policies know everything at once, so the results are
 //! an upper bound for protocols that must ask), speculation, and checks of results.
 
+mod early;
 mod fetches;
 mod lease;
 mod outages;
@@ -28,8 +30,10 @@ mod state;
 mod transfers;
 mod view;
 
+pub(crate) use early::TransferStart;
 pub use view::View;
 
+use crate::kernel::SimTime;
 use crate::platform::HostId;
 use crate::policy::{Placement, Policy};
 use crate::simulation::memory::{EVENT_BYTES, Gauge};
@@ -46,9 +50,23 @@ pub fn run(setup: Setup<'_>, policy: &mut dyn Policy) -> Result<Outcome, RunErro
 
 /// Simulates the setup under a policy, until all jobs are done or until the horizon.
 pub fn simulate(setup: Setup<'_>, policy: &mut dyn Policy) -> Result<Outcome, RunError> {
-    let _memory =
-        setup.reserve([120 + policy.bytes_per_task(), 100, 600, policy.bytes_per_core()])?;
-    let (mut sim, mut gauge) = (OracleSim::new(setup)?, Gauge::default());
+    simulate_with(setup, policy, TransferStart::Late)
+}
+
+/// Like [`simulate`], with a choice of when transfers start.
+pub(crate) fn simulate_with(
+    setup: Setup<'_>,
+    policy: &mut dyn Policy,
+    start: TransferStart,
+) -> Result<Outcome, RunError> {
+    let of_plan = if start == TransferStart::Early { 16 } else { 0 };
+    let _memory = setup.reserve([
+        128 + of_plan + policy.bytes_per_task(),
+        100,
+        600,
+        policy.bytes_per_core(),
+    ])?;
+    let (mut sim, mut gauge) = (OracleSim::new(setup, start)?, Gauge::default());
     while sim.jobs_left > 0 {
         let Some((now, event)) = sim.queue.pop() else {
             return Err(RunError::Stuck { policy: policy.name(), left: sim.tasks_left });
@@ -62,6 +80,9 @@ pub fn simulate(setup: Setup<'_>, policy: &mut dyn Policy) -> Result<Outcome, Ru
         if sim.queue.next_time() != Some(now) {
             sim.transfers.update_rates(&mut sim.queue);
             place_all(&mut sim, policy)?;
+            for plan in policy.take_plans() {
+                sim.plan(plan).map_err(|reason| refusal(policy, now, plan, reason))?;
+            }
         }
     }
     Ok(sim.into_outcome(None))
@@ -76,14 +97,9 @@ fn place_all(sim: &mut OracleSim<'_>, policy: &mut dyn Policy) -> Result<(), Run
     }
     let at = sim.queue.now();
     while sim.free.first().is_some() {
-        let Some(Placement { task, host }) = policy.next_placement(&View(sim)) else { break };
-        sim.place(task, host).map_err(|reason| RunError::Placement {
-            policy: policy.name(),
-            at,
-            task,
-            host,
-            reason,
-        })?;
+        let Some(placement) = policy.next_placement(&View(sim)) else { break };
+        sim.place(placement.task, placement.host)
+            .map_err(|reason| refusal(policy, at, placement, reason))?;
     }
     policy.end_instant().map_err(|reason| RunError::Policy {
         policy: policy.name(),
@@ -95,6 +111,15 @@ fn place_all(sim: &mut OracleSim<'_>, policy: &mut dyn Policy) -> Result<(), Run
     // The policy's own placements do not trigger another call.
     sim.changed = false;
     Ok(())
+}
+
+fn refusal(
+    policy: &dyn Policy,
+    at: SimTime,
+    Placement { task, host }: Placement,
+    reason: &'static str,
+) -> RunError {
+    RunError::Placement { policy: policy.name(), at, task, host, reason }
 }
 
 fn notify(sim: &mut OracleSim<'_>, policy: &mut dyn Policy) {

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use super::early::{EarlyTransfers, TransferStart};
 use super::lease::Lease;
 use super::rank_set::RankSet;
 use super::replicas::Replicas;
@@ -146,6 +147,7 @@ pub(super) struct OracleSim<'a> {
     pub(super) made_at: Vec<HostId>,
     pub(super) leases: Slab<Lease>,
     pub(super) transfers: Transfers,
+    pub(super) early: EarlyTransfers,
     /// Number of tasks of each job that are not done, plus results that have not reached the user.
     pub(super) job_left: Vec<u32>,
     pub(super) job_done_at: Vec<SimTime>,
@@ -162,7 +164,7 @@ pub(super) struct OracleSim<'a> {
 }
 
 impl<'a> OracleSim<'a> {
-    pub(super) fn new(setup: Setup<'a>) -> Result<Self, RunError> {
+    pub(super) fn new(setup: Setup<'a>, start: TransferStart) -> Result<Self, RunError> {
         let Setup { graph, platform, .. } = setup;
         let hosts = Hosts::new(platform, setup.seed);
         setup.check_memory()?;
@@ -185,6 +187,7 @@ impl<'a> OracleSim<'a> {
             made_at: vec![HostId(0); edges],
             leases: Slab::default(),
             transfers: Transfers::new(&setup, &topology, hosts.len()),
+            early: EarlyTransfers::new(start, graph.tasks().len()),
             job_left: graph.jobs().iter().map(|job| job.tasks.len() as u32).collect(),
             job_done_at: vec![SimTime::ZERO; graph.jobs().len()],
             jobs_left: graph.jobs().iter().filter(|job| !job.tasks.is_empty()).count() as u64,

@@ -8,7 +8,18 @@ use crate::kernel::{EventId, EventQueue, SimDuration, SimTime};
 use crate::network::{FairShare, FlowId, Model, Topology};
 use crate::platform::{HostId, Hosts};
 use crate::simulation::{DataModel, Setup};
-use crate::workload::ObjectId;
+use crate::workload::{ObjectId, TaskId};
+
+/// Reason for a transfer.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Receiver {
+    /// A lease waits for an input.
+    Lease(Key<Lease>),
+    /// A user waits for a result.
+    User,
+    /// A task that is planned on the host will read the object.
+    Plan(TaskId),
+}
 
 /// Transfer of an object to a host.
 #[derive(Debug)]
@@ -26,8 +37,17 @@ pub(super) struct Transfer {
     pub(super) waiters: Vec<Key<Lease>>,
     /// True if the transfer sends a result to its user.
     pub(super) is_result: bool,
+    /// First task for which the object was sent early.
+    pub(super) planned_for: Option<TaskId>,
     event: Option<EventId>,
     flow: Option<FlowId>,
+}
+
+impl Transfer {
+    /// Returns true if a lease or a user waits for the transfer.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.is_result || !self.waiters.is_empty()
+    }
 }
 
 /// All transfers, indexed by their hosts and flows.
@@ -81,14 +101,12 @@ impl Transfers {
         replicas: &mut Replicas,
         (object, bytes): (ObjectId, u64),
         to: HostId,
-        lease: Option<Key<Lease>>,
+        receiver: Receiver,
     ) -> Option<Key<Transfer>> {
         if self.has_replicas
             && let Some(Replica::Incoming(key)) = replicas.get(to, object)
-            && let Some(transfer) = self.all.get_mut(key)
         {
-            transfer.waiters.extend(lease);
-            transfer.is_result |= lease.is_none();
+            self.join(key, receiver);
             return None;
         }
         let key = self.all.insert(Transfer {
@@ -99,8 +117,9 @@ impl Transfers {
             incoming_at: self.incoming[to.index()].len(),
             outgoing_at: 0,
             started: SimTime::ZERO,
-            waiters: lease.into_iter().collect(),
-            is_result: lease.is_none(),
+            waiters: Vec::new(),
+            is_result: false,
+            planned_for: None,
             event: None,
             flow: None,
         });
@@ -108,7 +127,18 @@ impl Transfers {
             replicas.add_incoming(to, object, key);
         }
         self.incoming[to.index()].push(key);
+        self.join(key, receiver);
         Some(key)
+    }
+
+    /// Adds a reason to a transfer.
+    pub(super) fn join(&mut self, key: Key<Transfer>, receiver: Receiver) {
+        let Some(transfer) = self.all.get_mut(key) else { return };
+        match receiver {
+            Receiver::Lease(lease) => transfer.waiters.push(lease),
+            Receiver::User => transfer.is_result = true,
+            Receiver::Plan(task) => _ = transfer.planned_for.get_or_insert(task),
+        }
     }
 
     /// Starts a transfer from this source.
@@ -258,8 +288,9 @@ impl Transfers {
         for at in (0..self.incoming[host.index()].len()).rev() {
             let key = self.incoming[host.index()][at];
             let Some(transfer) = self.all.get_mut(key) else { continue };
+            let was_awaited = transfer.is_awaited();
             transfer.waiters.retain(|&waiter| waiter != lease);
-            if transfer.waiters.is_empty() && !transfer.is_result {
+            if was_awaited && !transfer.is_awaited() {
                 self.stop(queue, key);
                 self.remove(replicas, key);
             }

@@ -53,7 +53,7 @@ use crate::workload::TaskId;
 /// Decision to execute a task on a host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Placement {
-    /// Task, which must be ready.
+    /// Task, which must be ready unless this is a [plan](Policy::take_plans).
     pub task: TaskId,
     /// Host, which must have room and memory for the task.
     pub host: HostId,
@@ -114,5 +114,12 @@ pub trait Policy {
     /// Returns the time at which to call the policy even if nothing happens until then.
     fn wake_time(&mut self, _view: &View<'_>) -> Option<SimTime> {
         None
+    }
+
+    /// Returns the hosts that the policy has chosen for revealed tasks since the last call. The tasks
+    /// need not be ready, and may still be placed elsewhere. With `transfers = "early"` in the
+    /// scenario, each input travels to this host as soon as it exists.
+    fn take_plans(&mut self) -> Vec<Placement> {
+        Vec::new()
     }
 }

@@ -12,8 +12,8 @@
 //! executes its tasks in the planned order. There are two exceptions. Tasks whose host is down or in
 //! use by its owner go to any free host, and tasks of a growing graph that depend on unrevealed
 //! tasks are planned once those are revealed. Like the originals, the plan overlaps transfers with
-//! earlier tasks of the core; the simulation does so only with leases beyond the cores (`ahead`).
-//! Planning a graph of t tasks on c cores takes t x c x log t steps.
+//! earlier tasks of the core; the simulation does so with `transfers = "early"`, and in part with
+//! leases beyond the cores (`ahead`). Planning a graph of t tasks on c cores takes t x c x log t steps.
 //!
 //! A task is planned only on hosts with enough memory for it. The plan ignores the memory that
 //! other tasks use at the same time, and all cores of a task but one, so a task may have to wait.
@@ -76,6 +76,8 @@ pub(super) struct Plan {
     open: VecDeque<usize>,
     /// Tasks that no longer belong to the plan.
     displaced: FitQueue,
+    /// Hosts of the tasks that were planned at this instant.
+    new_plans: Vec<Placement>,
 }
 
 #[derive(Debug)]
@@ -114,6 +116,7 @@ impl Plan {
             missing: Vec::new(),
             open: VecDeque::new(),
             displaced: FitQueue::default(),
+            new_plans: Vec::new(),
         }
     }
 
@@ -198,6 +201,7 @@ impl Plan {
         if let Some((_, end, start, at)) = best {
             self.cores[at].timeline.insert(start, end, task);
             self.planned[task.index()] = Some(Planned { core: at, end, placed: false });
+            self.new_plans.push(Placement { task, host: self.cores[at].host });
             self.reopen(at);
         }
     }
@@ -337,5 +341,9 @@ impl Policy for Plan {
             }
         }
         self.next_displaced(view)
+    }
+
+    fn take_plans(&mut self) -> Vec<Placement> {
+        std::mem::take(&mut self.new_plans)
     }
 }

@@ -139,6 +139,9 @@ pub struct Answer {
     /// Placements, in order. Each task must be ready, and its host must have room and memory for
     /// it.
     pub place: Vec<Assignment>,
+    /// Hosts on which known tasks will run later: see [`Policy::take_plans`](crate::policy::Policy::take_plans).
+    #[serde(default)]
+    pub plan: Vec<Assignment>,
     /// Time at which to ask again even if nothing happens until then.
     #[serde(default)]
     pub wake: Option<f64>,

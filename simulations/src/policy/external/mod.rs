@@ -97,11 +97,19 @@ pub(crate) struct Session {
     program: Option<Program>,
     /// Changes to report in the next message.
     pub(crate) updates: Instant,
+    /// Plans of the last answer.
+    plans: Vec<Assignment>,
 }
 
 impl Session {
     pub(crate) fn new(invocation: Invocation) -> Self {
-        Self { invocation, is_protocol: false, program: None, updates: Instant::default() }
+        Self {
+            invocation,
+            is_protocol: false,
+            program: None,
+            updates: Instant::default(),
+            plans: Vec::new(),
+        }
     }
 
     /// Creates the conversation of one requester in the protocol.
@@ -122,6 +130,7 @@ impl Session {
         };
         let instant = Instant { now: now.seconds(), free, ..std::mem::take(&mut self.updates) };
         let answer: Answer = program.ask(&Message::Instant(&instant))?;
+        self.plans = answer.plan;
         Ok((answer.place, answer.wake.map(|at| wake(now, at)).transpose()?))
     }
 }
@@ -289,6 +298,11 @@ impl Policy for External {
             }
             None => Ok(()),
         }
+    }
+
+    fn take_plans(&mut self) -> Vec<Placement> {
+        let plans = self.session.plans.drain(..);
+        plans.map(|it| Placement { task: TaskId(it.task), host: HostId(it.host) }).collect()
     }
 
     fn wake_time(&mut self, view: &View<'_>) -> Option<SimTime> {
