@@ -55,6 +55,7 @@ impl Summary {
             ("bounded_slowdown_p50", self.bounded_slowdown.p50),
             ("bounded_slowdown_p95", self.bounded_slowdown.p95),
             ("bounded_slowdown_p99", self.bounded_slowdown.p99),
+            ("killed_jobs", self.killed_jobs as f64),
         ]
     }
 }
@@ -100,6 +101,7 @@ pub fn write_tasks(out: impl Write, graph: &Graph, outcome: &Outcome) -> csv::Re
         "name",
         "cores",
         "user",
+        "killed",
     ])?;
     for (id, record) in outcome.records() {
         let task = graph.task(id);
@@ -121,6 +123,7 @@ pub fn write_tasks(out: impl Write, graph: &Graph, outcome: &Outcome) -> csv::Re
             graph.name(id).to_owned(),
             graph.cores(id).to_string(),
             graph.jobs()[task.job.index()].user.to_string(),
+            if_done(u8::from(record.is_killed).to_string()),
         ])?;
     }
     writer.flush()?;

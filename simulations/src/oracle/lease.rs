@@ -207,7 +207,7 @@ impl OracleSim<'_> {
                     _ => duration,
                 }
             });
-            let end = now + durations.max().unwrap_or_default();
+            let end = now + durations.max().unwrap_or_default().min(self.limit(lease.task));
             let event = self.queue.schedule(end, OracleEvent::Executed(key));
             if let Some(lease) = self.leases.get_mut(key) {
                 lease.event = Some(event);
@@ -215,6 +215,11 @@ impl OracleSim<'_> {
                 lease.started = now;
             }
         }
+    }
+
+    /// Returns the duration of an execution at which it is killed.
+    fn limit(&self, task: TaskId) -> SimDuration {
+        SimDuration::from_seconds(self.setup.limit_s(task))
     }
 
     /// Frees the core and sends the receipt when a task has been executed.
@@ -245,6 +250,8 @@ impl OracleSim<'_> {
     pub(super) fn on_receipt(&mut self, key: Key<Lease>) {
         let Some(lease) = self.release(key) else { return };
         let task = lease.task;
+        // As in Batsim, a job that needs exactly its limit has reached it.
+        let is_killed = lease.finished - lease.started >= self.limit(task);
         let state = &mut self.tasks[task.index()];
         state.phase = Phase::Done;
         self.records[task.index()] = TaskRecord {
@@ -256,6 +263,7 @@ impl OracleSim<'_> {
             finished: lease.finished,
             received: self.queue.now(),
             fetched: lease.fetched + self.early.take_bytes(task),
+            is_killed,
         };
         self.tasks_left -= 1;
         self.updates.done.push((task, lease.host));

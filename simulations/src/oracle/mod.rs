@@ -8,7 +8,7 @@
 //! ([`Policy::take_plans`]).
 //!
 //! A task may occupy several cores of its host. A batch job may occupy cores of several hosts, and
-//! is lost if any of them goes down.
+//! is lost if any of them goes down. It is killed at its wall-time limit, and does not run again.
 //!
 //! A host that goes down loses its running tasks. After `detection_delay` these tasks are ready
 //! again. If the only replica of an object is on a host that is down, the task that made the object

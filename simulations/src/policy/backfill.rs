@@ -5,13 +5,13 @@
 //! tasks, and meanwhile starts later tasks that end before this time or use cores that the first
 //! task will not need. Such spare cores exist only for batch jobs, for which all cores are alike.
 //!
-//! Estimates count as times on the slowest host. A task that exceeds its estimate counts as ending
-//! now.
+//! A requested time is wall time, on any host. Other estimates count as work on the slowest host,
+//! up to the wall-time limit. A task that exceeds its estimate counts as ending now.
 
 use std::collections::BTreeMap;
 
 use super::fit_queue::{FitQueue, QueueEnd};
-use super::{Placement, Policy};
+use super::{Estimates, Placement, Policy};
 use crate::kernel::{SimDuration, SimTime};
 use crate::oracle::View;
 use crate::platform::HostId;
@@ -43,7 +43,11 @@ enum State {
 }
 
 fn estimate(view: &View<'_>, task: TaskId) -> SimDuration {
-    SimDuration::from_seconds(view.estimate_s(task) / view.slowest_speed())
+    let (setup, _) = view.world();
+    SimDuration::from_seconds(match setup.limit_s(task) {
+        limit_s if limit_s.is_finite() && setup.estimates == Estimates::Requested => limit_s,
+        limit_s => limit_s.min(view.estimate_s(task) / view.slowest_speed()),
+    })
 }
 
 /// Returns the fastest host on which a task can start now.

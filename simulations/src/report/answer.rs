@@ -40,6 +40,10 @@ pub fn answer(scenario: &Scenario, runs: &[(u64, Summary)]) -> String {
             text(Seconds, &|run| run.wait_s.mean)
         ));
     }
+    let killed = mean(&|run| run.killed_jobs as f64);
+    if killed > 0.0 {
+        sentences.push(format!("Jobs killed at their wall-time limit: {}.", Count.text(killed)));
+    }
     sentences
         .push(format!("Cores are busy {} of the time.", Share.text(mean(&|run| run.utilisation))));
     let (wasted_s, bytes) = (mean(&|run| run.wasted_core_s), mean(&|run| run.bytes_moved as f64));

@@ -46,9 +46,12 @@ impl Capacity {
             tier.power += speed * f64::from(group.cores);
             tier.fastest = tier.fastest.max(speed);
         }
+        // A job that is killed has done at least the work that the slowest host does until then.
+        let slowest = hosts.speed(hosts.at_rank(hosts.len() as u32 - 1));
         for task in tasks() {
             let tier = &mut tiers[tier_of(graph.task(task).memory)];
-            tier.work_s += graph.core_s(task);
+            let until_limit = setup.limit_s(task) * slowest * f64::from(graph.cores(task));
+            tier.work_s += graph.core_s(task).min(until_limit);
             tier.has_tasks = true;
         }
         let usable = tiers.iter().rposition(|tier| tier.has_tasks).map_or(1, |last| last + 1);
@@ -63,7 +66,11 @@ impl Capacity {
         }
         let first = setup.first_arrival();
         let chains = graph.jobs().iter().zip(graph.critical_paths());
-        let chains = chains.map(|(job, path)| (job.arrival - first).seconds() + path / all.fastest);
+        let chains = chains.map(|(job, path)| {
+            // Only batch jobs have a limit, and they have one task.
+            let limit_s = setup.limit_s(TaskId(job.tasks.start));
+            (job.arrival - first).seconds() + limit_s.min(path / all.fastest)
+        });
         Self { cores: all.cores, bound_s: chains.fold(bound_s, f64::max) }
     }
 }

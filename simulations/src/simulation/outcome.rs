@@ -7,6 +7,8 @@ use crate::kernel::SimTime;
 use crate::platform::{HostId, Hosts};
 use crate::workload::TaskId;
 
+const KILLED: &str = "jobs reached their wall-time limit and were killed; killed_jobs counts them";
+
 /// Times of a task's last execution.
 #[derive(Clone, Copy, Debug)]
 pub struct TaskRecord {
@@ -26,6 +28,8 @@ pub struct TaskRecord {
     pub received: SimTime,
     /// Bytes fetched for it.
     pub fetched: u64,
+    /// True if it was a batch job that reached its wall-time limit.
+    pub is_killed: bool,
 }
 
 impl Default for TaskRecord {
@@ -40,6 +44,7 @@ impl Default for TaskRecord {
             finished: zero,
             received: zero,
             fetched: 0,
+            is_killed: false,
         }
     }
 }
@@ -169,6 +174,8 @@ pub struct Summary {
     pub unfinished_tasks: u64,
     /// Number of jobs that were not done at the horizon. Slowdowns and fairness exclude them.
     pub unfinished_jobs: u64,
+    /// Number of batch jobs that reached their wall-time limit. All other metrics count them as done.
+    pub killed_jobs: u64,
 }
 
 /// Mean and quantiles of a sample.
@@ -297,11 +304,13 @@ impl FinalState<'_> {
             replicated: self.totals.replicated,
             unfinished_tasks: unfinished.len() as u64,
             unfinished_jobs: self.job_left.iter().filter(|left| **left > 0).count() as u64,
+            killed_jobs: records.iter().filter(|record| record.is_killed).count() as u64,
         };
         let cutoff = left.as_ref().map(|left| self.explain(left, &summary));
         let unfinished = left.unwrap_or_default().tasks;
         let history = history.until(last);
-        Outcome { summary, tasks: records, unfinished, cutoff, warnings: Vec::new(), history }
+        let warnings = Vec::from_iter((summary.killed_jobs > 0).then(|| KILLED.to_owned()));
+        Outcome { summary, tasks: records, unfinished, cutoff, warnings, history }
     }
 
     /// Returns NaN if the horizon has left the sample without values.

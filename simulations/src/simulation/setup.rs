@@ -77,6 +77,12 @@ impl Setup<'_> {
         SimDuration::from_seconds(start_s + work_s * slowdown / hosts.speed(host))
     }
 
+    /// Returns the wall-time limit of a task, in seconds; infinite if it has none. The limit is the
+    /// same on hosts of any speed.
+    pub(crate) fn limit_s(&self, task: TaskId) -> f64 {
+        self.graph.requested_s(task).unwrap_or(f64::INFINITY)
+    }
+
     /// Returns an error if a task needs more memory than any host has.
     pub(crate) fn check_memory(&self) -> Result<(), RunError> {
         let groups = self.platform.groups.iter().filter(|group| group.count > 0);

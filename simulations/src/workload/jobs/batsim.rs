@@ -88,9 +88,6 @@ fn read_job(job: &Job, profiles: &mut Profiles<'_>, notes: &mut Notes) -> Result
     if delay_s < cost.delay_s {
         notes.count("jobs end at their walltime", format_args!("job {id}"));
     }
-    if computing_s > 0.0 && requested_s.is_some() {
-        notes.ignore("the end of a computing job at its walltime");
-    }
     let work_s = delay_s + computing_s;
     if let Some(time) =
         [job.subtime, work_s].iter().find(|time| !(0.0..=SECONDS_MAX).contains(time))

@@ -81,7 +81,7 @@ fn job(data: &str, line: usize, notes: &mut Notes) -> Result<Option<BatchJob>, S
     };
     let requested_s = positive(8)?;
     if requested_s.is_some_and(|requested| requested < work_s) {
-        notes.count("jobs that ran longer than they requested keep their run time", place);
+        notes.count("jobs that ran longer than they requested are killed at speed 1", place);
     }
     Ok(Some(BatchJob {
         id: words[0].to_owned(),
