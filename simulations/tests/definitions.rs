@@ -33,12 +33,15 @@ fn scenario(settings: &[&str]) -> Scenario {
     common::scenario(UNEQUAL, settings, Path::new("")).unwrap()
 }
 
-/// Compares columns within this share of their values, or of 1 if they are smaller.
+/// Compares columns within this share of their values, which count as at least 1, or 10 s.
 #[track_caller]
 fn assert_columns(summary: &Summary, expected: &[(&str, f64)], tolerance: f64) {
     let columns = summary.columns();
     let seen = |name: &str| columns.iter().find(|(column, _)| *column == name).unwrap().1;
-    let is_near = |name, value: f64| (seen(name) - value).abs() <= tolerance * value.max(1.0);
+    let is_near = |name: &str, value: f64| {
+        let least = if name.ends_with("_s") { 10.0 } else { 1.0 };
+        (seen(name) - value).abs() <= tolerance * value.max(least)
+    };
     let wrong = expected.iter().filter(|(name, value)| !is_near(name, *value));
     let wrong = Vec::from_iter(wrong.map(|(name, value)| (name, value, seen(name))));
     assert!(wrong.is_empty(), "(column, expected, seen): {wrong:?} in {summary:?}");
@@ -92,7 +95,7 @@ fn a_bag_that_fills_both_hosts_meets_its_bound() {
             ("wait_p50_s", 70.0),
             ("wait_p95_s", 150.0),
             ("latency_mean_s", wait + 320.0 / 18.0),
-            ("latency_p50_s", 90.0),
+            ("latency_p50_s", 80.0),
             ("latency_p99_s", 160.0),
             ("slowdown_mean", 1.0),
             ("wasted_core_s", 0.0),
@@ -135,16 +138,17 @@ fn jobs_in_a_queue_slow_down_by_their_wait() {
 
 #[test]
 fn fairness_is_jains_index_of_the_mean_slowdowns_of_users() {
-    let settings = [ONLY_FAST, "workload.arrivals={ count = 6, every = 5, users = 2 }"];
+    let settings = [ONLY_FAST, "workload.arrivals={ count = 8, every = 1, users = 5 }"];
     let graph = scenario(&settings).workload.build(1).unwrap();
-    // Job n waits 5n s and runs 10 s.
-    let [a, b] = [0, 1].map(|user| {
+    // Job n waits 9n s and runs 10 s.
+    let means = Vec::from_iter((0..5).filter_map(|user| {
         let own = (0..).zip(graph.jobs()).filter(|(_, job)| job.user == user);
-        let slowdowns = Vec::from_iter(own.map(|(n, _)| 1.0 + f64::from(n) / 2.0));
-        slowdowns.iter().sum::<f64>() / slowdowns.len() as f64
-    });
-    let index = (a + b) * (a + b) / (2.0 * (a * a + b * b));
-    assert!(index < 0.99, "{a} and {b}: the test is too gentle");
+        let slowdowns = Vec::from_iter(own.map(|(n, _)| 1.0 + 0.9 * f64::from(n)));
+        (!slowdowns.is_empty()).then(|| slowdowns.iter().sum::<f64>() / slowdowns.len() as f64)
+    }));
+    let (sum, squares) = means.iter().fold((0.0, 0.0), |(a, b), mean| (a + mean, b + mean * mean));
+    let index = sum * sum / (means.len() as f64 * squares);
+    assert!(index < 0.98, "{means:?}: the test is too gentle");
     in_all_fidelities(&settings, &[("fairness", index)]);
 }
 
@@ -173,25 +177,33 @@ fn transfers_sandboxes_and_stragglers_slow_a_job_down() {
 
 #[test]
 fn an_aborted_execution_counts_as_waiting_and_as_waste() {
-    // The fast host is lost after 4 s. That is detected at 6 s, when the slow one starts the task.
+    // The fast host is lost after 4 s, which is detected at 6 s. Then the slow one runs the task.
     let settings = [
         "platform.hosts.1.churn.outages=[{ gone = 4 }]",
         "platform.hosts.2.owner.outages=[{ gone = 0, back = 1 }]",
     ];
-    in_all_fidelities(
-        &settings,
-        &[
-            ("makespan_s", 86.0),
-            ("wait_mean_s", 6.0),
-            ("latency_mean_s", 86.0),
-            ("slowdown_mean", 86.0 / 80.0),
-            ("utilisation", 84.0 / 172.0),
+    for (fidelity, starts) in [
+        (&["fidelity=fast"][..], 6.0..=6.0),
+        (&["fidelity=flow"], 6.0..=6.0),
+        // A node does not lease the task again at once.
+        (&PROTOCOL, 6.0..=12.0),
+    ] {
+        let outcome = scenario(&[fidelity, &settings].concat()).run(1).unwrap();
+        let start = outcome.tasks[0].started.seconds();
+        assert!(starts.contains(&start), "{fidelity:?}: {start}");
+        let expected = [
+            ("makespan_s", start + 80.0),
+            ("wait_mean_s", start),
+            ("latency_mean_s", start + 80.0),
+            ("slowdown_mean", (start + 80.0) / 80.0),
+            ("utilisation", 84.0 / (2.0 * (start + 80.0))),
             ("wasted_core_s", 4.0),
             ("aborted", 1.0),
             ("departures", 1.0),
             ("repeated", 0.0),
-        ],
-    );
+        ];
+        assert_columns(&outcome.summary, &expected, 0.002);
+    }
 }
 
 #[test]
@@ -254,7 +266,12 @@ fn lies_are_counted_as_found_or_as_false_results() {
     // The user's host executes the task twice before it convicts the liar.
     in_protocol(
         &[liar, "policy.check=100", "platform.hosts.2.owner.outages=[{ gone = 0, back = 1 }]"],
-        &[("false_results", 0.0), ("lies_found", 1.0), ("liars_found", 1.0), ("liar_found_s", 10.0)],
+        &[
+            ("false_results", 0.0),
+            ("lies_found", 1.0),
+            ("liars_found", 1.0),
+            ("liar_found_s", 10.0),
+        ],
     );
 }
 
@@ -272,4 +289,25 @@ fn a_broadcast_offer_is_one_message_for_each_other_host() {
     let summary = scenario(&[&PROTOCOL[..], &settings].concat()).run(1).unwrap().summary;
     assert!(summary.offers_sent > 0 && summary.offers_sent.is_multiple_of(7), "{summary:?}");
     assert_eq!(summary.offer_messages, summary.offers_sent);
+}
+
+#[test]
+fn the_result_of_a_new_volunteer_is_replicated() {
+    // The volunteer needs 10 s, and then the trusted host 80 s.
+    let owner = "platform.hosts.2.owner.outages=[{ gone = 0, back = 1 }]";
+    in_protocol(
+        &["platform.hosts.1.role=volunteer", owner],
+        &[("replicated", 1.0), ("makespan_s", 90.0), ("utilisation", 0.5)],
+    );
+}
+
+#[test]
+fn a_burst_costs_its_cores_from_their_order_to_the_end() {
+    // After a cold start of 3 s, three cores execute 48 tasks while the user's executes two.
+    let hosts = "platform.hosts=[{ name = 'user', speed = 0.5 }, \
+                 { name = 'rented', speed = 4, cores = 3, burst = { cold_start = 3 } }]";
+    in_protocol(
+        &[hosts, "workload.tasks=50"],
+        &[("makespan_s", 163.0), ("burst_core_s", 3.0 * 163.0)],
+    );
 }

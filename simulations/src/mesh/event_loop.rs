@@ -208,8 +208,8 @@ impl<'a> MeshSim<'a> {
         Ok(None)
     }
 
-    /// Returns the state at the horizon, and counts the core time of the executions in progress.
-    fn remainder(&mut self) -> Remainder {
+    /// Returns the state at the horizon.
+    fn remainder(&self) -> Remainder {
         let tasks = (0..self.world.records.len() as u32)
             .map(TaskId)
             .filter(|task| !self.tasks.is_done(*task));
@@ -222,17 +222,17 @@ impl<'a> MeshSim<'a> {
             let Some(member) = member else { continue };
             left.available.extend((!self.owner_active[host.index()]).then_some(host));
             left.running += member.running.len();
-            for running in member.running.values() {
-                self.world.totals.busy_core_s +=
-                    (self.world.setup.horizon - running.since).seconds();
-            }
         }
         left
     }
 
     fn into_outcome(mut self, left: Option<Remainder>) -> Outcome {
-        let end = Time::ZERO
-            + (self.world.queue.now().min(self.world.setup.horizon) - SimTime::ZERO).into();
+        let last = self.world.queue.now().min(self.world.setup.horizon);
+        // Second copies may still run when the last result arrives.
+        for running in self.world.members.iter().flatten().flat_map(|it| it.running.values()) {
+            self.world.totals.busy_core_s += (last - running.since).seconds();
+        }
+        let end = Time::ZERO + (last - SimTime::ZERO).into();
         for beats in self.streams.iter_mut().filter_map(|stream| stream.heartbeats.as_mut()) {
             self.world.totals.messages +=
                 beats.close(end, StreamEnd::Worker) + beats.close(end, StreamEnd::Requester);
