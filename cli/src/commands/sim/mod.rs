@@ -141,13 +141,13 @@ fn print_comparison(
         return Ok(());
     }
     print_line(format_args!(
-        "\n{:<16} {:>14} {:>14} {:>14} {:>12}",
+        "\n{:<21} {:>14} {:>14} {:>14} {:>12}",
         "", "A", "B", "B - A", "± 95 %"
     ))?;
     for Difference { column, first, second, difference } in &comparison.differences {
         let (mean, half_width) = (difference.mean, difference.half_width);
         print_line(format_args!(
-            "{column:<16} {:>14} {:>14} {:>14} {:>12}",
+            "{column:<21} {:>14} {:>14} {:>14} {:>12}",
             figure(*first),
             figure(*second),
             figure(mean),

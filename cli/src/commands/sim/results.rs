@@ -111,11 +111,11 @@ fn print(runs: &Summaries) -> Result<(), CliError> {
     for (column, mean, half_width) in means(runs) {
         match half_width {
             Some(half_width) => print_line(format_args!(
-                "{column:<16} {:>14} ± {}",
+                "{column:<21} {:>14} ± {}",
                 figure(mean),
                 figure(half_width)
             ))?,
-            None => print_line(format_args!("{column:<16} {:>14}", figure(mean)))?,
+            None => print_line(format_args!("{column:<21} {:>14}", figure(mean)))?,
         }
     }
     Ok(())
