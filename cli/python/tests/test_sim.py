@@ -126,6 +126,24 @@ def test_a_policy_sees_the_graph_and_may_print_wait_and_draw(capsys):
     assert capsys.readouterr().out == "link 3 True\n" * 2
 
 
+@pytest.mark.parametrize(("transfers", "makespan"), [("late", 13), ("early", 11)])
+def test_a_fixed_placement_sends_data_early(transfers: str, makespan: int, tmp_path: Path) -> None:
+    class Fixed(sim.Policy):
+        def schedule(self, state: sim.State) -> None:
+            hosts = {"maker": state.hosts[0], "long": state.hosts[1], "reader": state.hosts[1]}
+            for task in state.new:
+                state.plan(task, hosts[task.name])
+            for task in state.ready:
+                state.place(task, hosts[task.name])
+
+    graph = tmp_path / "graph.dot"
+    nodes = "maker [size=1e9]; long [size=1e10]; reader [size=1e9]"
+    graph.write_text(f"digraph {{ {nodes}; maker -> reader [size=2e6]; long -> reader }}")
+    changes = {"platform.backbone.bandwidth": "1 MB/s", "policy.transfers": transfers}
+    result = sim.run(scenario(workload={"kind": "workflow", "file": graph}), changes, policy=Fixed(), seeds=1)
+    assert result.summary.makespan_s.tolist() == [makespan]
+
+
 def test_a_failing_policy_shows_its_traceback_and_costs_a_sweep_no_other_row():
     class Greedy(sim.Policy):
         def schedule(self, state):

@@ -133,6 +133,10 @@ class State:
             self._occupy(host, task.cores)
         self._answer["place"].append({"task": task.id, "host": host.id})
 
+    def plan(self, task: Task, host: Host) -> None:
+        """Announces the host of a later placement. With `transfers = "early"`, inputs go there once they exist."""
+        self._answer.setdefault("plan", []).append({"task": task.id, "host": host.id})
+
     def wake(self, at: float) -> None:
         """Asks for a call at this time, if nothing happens before it."""
         if not self.now < at < math.inf:
