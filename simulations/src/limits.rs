@@ -33,15 +33,26 @@ pub const PROGRAMS_MAX: usize = 128;
 pub const WORDS_MAX: usize = 1_000;
 /// Maximum number of leases that a host accepts beyond its cores. Each costs one bit per host.
 pub const AHEAD_MAX: u64 = 64;
-/// Maximum number of host groups. A platform file has a route for each pair of them.
-pub const GROUPS_MAX: usize = 1_000;
+/// Maximum number of host groups. Each host that a platform file lists is one, of about 1 kB.
+pub const GROUPS_MAX: usize = 100_000;
 /// Maximum number of links on a route. A path stores them, and those of the way back, in place.
-pub const HOPS_MAX: usize = 32;
-/// Maximum number of hosts, routers and zones of a platform file, without the hosts of clusters.
-/// Each of them that is the start of a route stores its shortest routes to the others.
-pub const POINTS_MAX: usize = 10_000;
-/// Maximum number of elements of an XML file. Their tree takes about 1 GB.
-pub const XML_ELEMENTS_MAX: usize = 2_000_000;
+pub const HOPS_MAX: usize = 64;
+/// Maximum number of hosts, routers and zones of a platform file, without the hosts of clusters: a
+/// router for each group.
+pub const POINTS_MAX: usize = 2 * GROUPS_MAX;
+/// Maximum number of links of a platform file, counted per direction. A simulation needs 2 GB for them.
+pub const LINKS_MAX: u64 = 16_000_000;
+/// Maximum number of elements of an XML file. Their tree takes about 2 GB.
+pub const XML_ELEMENTS_MAX: usize = 16_000_000;
+/// Maximum size of a line, an XML tag or a string of an input file, in bytes. Readers and their
+/// messages copy such pieces whole.
+pub const PIECE_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of tasks visited in search of the makers of a workflow's files. Reaching it takes
+/// seconds.
+pub const SEARCH_STEPS_MAX: u64 = 500_000_000;
+/// Maximum number of processes of a batch job that communicate. The routes between all their pairs
+/// take seconds.
+pub const EXCHANGE_PROCESSES_MAX: usize = 4_096;
 /// Maximum depth of XML elements and of DOT subgraphs, which readers visit recursively.
 pub const NESTING_MAX: usize = 64;
 /// Maximum number of edges of a DOT graph, in which one statement can make millions.

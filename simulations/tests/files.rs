@@ -2,6 +2,14 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 mod common;
+#[path = "files/dependencies.rs"]
+mod dependencies;
+#[path = "files/logs.rs"]
+mod logs;
+#[path = "files/platforms.rs"]
+mod platforms;
+#[path = "files/untrusted.rs"]
+mod untrusted;
 
 use std::io::Write;
 
@@ -253,7 +261,7 @@ fn batsim_profiles_take_their_time() {
         &[
             (&workload(r#"{"type": "smpi"}"#), "the type smpi is not supported"),
             (&workload(r#"{"type": "delay"}"#), "delay is missing"),
-            (&workload(r#"{"type": "parallel_homogeneous", "cpu": 1, "com": 1}"#), "communication"),
+            (&workload(r#"{"type": "parallel", "cpu": [1], "com": [0]}"#), "res is 4"),
             (&workload(r#"{"type": "composed", "seq": ["p"]}"#), "contains itself"),
         ],
     );
@@ -283,7 +291,7 @@ fn outages_have_the_same_effect_in_every_form() {
             ("node,up_s,down_s\na,5,65", "no header"),
             ("node,gone_s,back_s\na,,65", "line 2: gone_s is \"\""),
             ("node,gone_s,back_s\na,65,5", "line 2: the outage from 65 s ends before"),
-            ("node,start,end\na,1700000000,1700000060", "times count from the start"),
+            ("node,start,end\na,5,1700000060", "either all times or none"),
         ],
     );
 }
@@ -302,22 +310,32 @@ fn platforms_give_groups_that_a_scenario_can_extend() {
     assert_warns(&scenario, &["master and storage hosts", "not modelled: <disk>"]);
     let all_hosts = read(input, &[PLATFORM, "workload.tasks=7"]).unwrap();
     assert_eq!(makespan(&all_hosts).round(), 1e5);
-    assert_refused(&[PLATFORM, "workload.input=1"], &[(input, "no route from slow to rack")]);
+    let with_data = read(input, &[PLATFORM, "workload.input=1"]).unwrap();
+    assert_warns(&with_data, &["no route from slow to rack"]);
+    assert!(with_data.run(1).unwrap_err().to_string().contains("no route from slow to rack"));
 }
 
 #[test]
 fn what_platforms_do_not_support_is_refused_by_name() {
     let cluster = "<cluster id='c' speed='1Gf' bw='1GBps' lat='0s'";
     for (content, reason) in [
-        ("<zone id='v' routing='Vivaldi'/>", "routing=\"Vivaldi\" is not supported"),
-        ("<bypassRoute/>", "<bypassRoute>: this element is not supported"),
+        ("<zone id='v' routing='Magic'/>", "routing=\"Magic\" is not supported"),
+        ("<include/>", "<include>: this element is not supported"),
         ("<host id='h'/>", "speed is missing"),
         ("<host id='h' speed='1GHz'/>", "speed is \"1GHz\""),
         ("<host id='h' speed='1Gf' state_file='none'/>", "none: No such file"),
-        ("<link id='l' bandwidth='1Bps' sharing_policy='WIFI'/>", "WIFI"),
-        ("<link id='l' bandwidth='1Bps' bandwidth_file='f'/>", "bandwidth_file is not supported"),
         ("<route src='a' dst='b'/>", "has the id a"),
-        (&format!("{cluster} radical='0-7' topology='TORUS'/>"), "TORUS"),
+        (&format!("{cluster} radical='0-7' topology='TORUS'/>"), "not a TORUS"),
+        (
+            &format!("{cluster} radical='0-7' topology='TORUS' topo_parameters='3,3'/>"),
+            "has 9 hosts",
+        ),
+        (
+            &format!(
+                "{cluster} radical='0-1' topology='FAT_TREE' topo_parameters='1;2;4000000000;4000000000'/>"
+            ),
+            "more than 16000000 links",
+        ),
         (&format!("{cluster} radical='0-4000000000'/>"), "more than 1000000 hosts"),
     ] {
         let input = format!(

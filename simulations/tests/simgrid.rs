@@ -116,6 +116,6 @@ fn makespans_on_platform_files_equal_those_of_simgrid() {
         println!("{platform} {graph} {network}: {seen} {expected}");
         (seen / expected - 1.0).abs()
     }));
-    assert_eq!(errors.len(), 12);
+    assert_eq!(errors.len(), 42);
     assert!(errors.iter().all(|&error| error <= 1e-6), "{errors:?}");
 }

@@ -87,11 +87,6 @@ def read_dot(text: str) -> Graph:
         sizes[file] = float(size or 0)
         task.outputs.add(file)
         tasks.setdefault(second, Task()).inputs.add(file)
-    for name, task in tasks.items():
-        if "end" in tasks and name != "end" and not task.outputs:
-            tasks["end"].parents.add(name)
-        if "root" in tasks and name != "root" and not task.inputs:
-            task.parents.add("root")
     return tasks, sizes
 
 
@@ -102,9 +97,9 @@ def host_names(platform: Path) -> list[str]:
     """Returns the hosts in the order of the file. SimGrid sorts them by name."""
     names = []
     for element in ElementTree.parse(platform).iter():
-        if element.tag == "host":
+        if element.tag in ("host", "peer"):
             names.append(element.attrib["id"])
-        elif element.tag == "cluster":
+        elif element.tag in ("cluster", "cabinet"):
             prefix, suffix = element.attrib["prefix"], element.attrib["suffix"]
             for span in element.attrib["radical"].split(","):
                 ends = [int(end) for end in span.split("-")]
@@ -125,19 +120,30 @@ def topological(tasks: dict[str, Task]) -> list[str]:
     return order
 
 
+def makers_of(task: Task, tasks: dict[str, Task]) -> list[tuple[str, str]]:
+    """Returns the inputs that tasks make, each after its maker. Of several makers, only parents count."""
+    made = []
+    for file in task.inputs:
+        makers = [name for name, other in tasks.items() if file in other.outputs]
+        made += [(name, file) for name in makers if len(makers) == 1 or name in task.parents]
+    return made
+
+
 def simgrid_makespan(platform: Path, graph: Path, network: str) -> float:
     import simgrid  # type: ignore[import-not-found]
 
     # With a finer precision, the solver of SimGrid can crash.
     precision = ["--cfg=surf/precision:1e-12", "--cfg=maxmin/precision:1e-9"]
+    # With many transfers at once, its default of lazy updates is off by up to 0.4 %.
+    precision.append("--cfg=network/optim:Full")
     engine = simgrid.Engine(["compare", "--log=root.thresh:error", *precision, *NETWORKS[network][1]])
     engine.load_platform(str(platform))
     hosts = [engine.host_by_name(name) for name in host_names(platform)]
     text = graph.read_text()
     tasks, sizes = next(read for mark, read in READERS.items() if mark in text)(text)
-    makers = {file: name for name, task in reversed(tasks.items()) for file in task.outputs}
-    for task in tasks.values():
-        task.parents |= {makers[file] for file in task.inputs if file in makers}
+    sources = {name: makers_of(task, tasks) for name, task in tasks.items()}
+    for name, task in tasks.items():
+        task.parents |= {maker for maker, _ in sources[name]}
     order = topological(tasks)
     places = {name: hosts[n % len(hosts)] for n, name in enumerate(order)}
     done = {name: simgrid.Semaphore(0) for name in tasks}
@@ -154,7 +160,7 @@ def simgrid_makespan(platform: Path, graph: Path, network: str) -> float:
         for _ in range(min(task.cores, widest)):
             cores[host.name].acquire()
         turns[n + len(hosts)].release()
-        made = [(places[makers[file]], int(sizes[file])) for file in task.inputs if file in makers]
+        made = [(places[maker], int(sizes[file])) for maker, file in sources[order[n]]]
         remote = [(source, size) for source, size in made if source.name != host.name and size > 0]
         for transfer in [simgrid.Comm.sendto_async(source, host, size) for source, size in remote]:
             transfer.wait()

@@ -11,7 +11,7 @@ use mesh_protocol::typed::units::{self, UnitError};
 
 use super::document::{ConfigValue, Document, Value};
 use super::error::{ConfigError, Origin};
-use crate::input::Notes;
+use crate::input::{Notes, printable};
 
 /// Quantity that a number measures, which determines the texts that are accepted in its place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -89,7 +89,7 @@ impl<'a> Section<'a> {
 
     /// Records that the simulation does not use the value of `key` as it is written.
     pub fn warn(&self, key: &str, problem: impl Display) {
-        let warning = format!("{}: {problem}", self.path_of(key));
+        let warning = printable(&format!("{}: {problem}", self.path_of(key)));
         self.warnings.lock().unwrap_or_else(PoisonError::into_inner).push(warning);
     }
 
@@ -107,8 +107,10 @@ impl<'a> Section<'a> {
     ) -> Result<Option<T>, ConfigError> {
         let Some(path) = self.file(key)? else { return Ok(None) };
         let (mut notes, file) = (Notes::default(), path.display());
-        let value = read(&path, &mut notes)
-            .map_err(|problem| self.wrong(key, format_args!("{file}: {problem}"), allowed))?;
+        let value = read(&path, &mut notes).map_err(|problem| {
+            // The message of a parser may quote a piece of any size.
+            self.wrong(key, printable(&format!("{file}: {problem:.2000}")), allowed)
+        })?;
         for warning in notes.into_warnings() {
             self.warn(key, format_args!("{file}: {warning}"));
         }

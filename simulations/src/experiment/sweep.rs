@@ -15,6 +15,7 @@ use crate::limits::CELLS_MAX;
 use crate::policy::PolicyChoice;
 use crate::provenance::{InputFile, VERSION};
 use crate::simulation::Summary;
+use crate::simulation::memory::has_room;
 
 /// Keys of a scenario, with the values of each.
 #[derive(Clone, Debug, Default)]
@@ -185,6 +186,11 @@ impl Sweep {
             let mut document = document.clone();
             for ((key, _), value) in grid.axes.iter().zip(&values) {
                 document.set(&format!("{key}={value}"))?;
+            }
+            // Each cell keeps its files, and readers do not check the memory for small ones.
+            if !has_room(0) {
+                let problem = format!("{size} combinations do not fit into the available memory");
+                return Err(ConfigError::file("--over", problem));
             }
             let scenario = Scenario::read(&document)?;
             let hashes: String = scenario.inputs.iter().map(|file| file.sha256.as_str()).collect();

@@ -2,6 +2,7 @@
 
 use std::io::Write;
 
+use crate::input::printable;
 use crate::platform::{HostId, Hosts, OutageKind, Platform};
 use crate::simulation::{History, Outcome, Summary};
 use crate::workload::Graph;
@@ -75,7 +76,7 @@ pub fn write_summaries<'a>(
         }
         let numbers = columns.iter().map(|(_, value)| value.to_string());
         let seed = [seed.to_string()];
-        writer.write_record(values.iter().cloned().chain(seed).chain(numbers))?;
+        writer.write_record(values.iter().map(|it| text_cell(it)).chain(seed).chain(numbers))?;
     }
     writer.flush()?;
     Ok(())
@@ -110,7 +111,7 @@ pub fn write_tasks(out: impl Write, graph: &Graph, outcome: &Outcome) -> csv::Re
         writer.write_record([
             id.0.to_string(),
             task.job.0.to_string(),
-            graph.classes()[usize::from(task.class)].clone(),
+            text_cell(&graph.classes()[usize::from(task.class)]),
             if_done(record.host.0.to_string()),
             record.attempts.to_string(),
             task.work_s.to_string(),
@@ -120,7 +121,7 @@ pub fn write_tasks(out: impl Write, graph: &Graph, outcome: &Outcome) -> csv::Re
             if_done(record.finished.seconds().to_string()),
             if_done(record.received.seconds().to_string()),
             if_done(record.fetched.to_string()),
-            graph.name(id).to_owned(),
+            text_cell(graph.name(id)),
             graph.cores(id).to_string(),
             graph.jobs()[task.job.index()].user.to_string(),
             if_done(u8::from(record.is_killed).to_string()),
@@ -135,7 +136,13 @@ pub fn write_hosts(out: impl Write, platform: &Platform, seed: u64) -> csv::Resu
     let hosts = Hosts::new(platform, seed);
     let members = platform.groups.iter().flat_map(|it| (0..it.count).map(move |n| (it, n)));
     let rows = (0..).zip(members).map(|(host, (group, number))| {
-        (host, group.host_name(number), &group.name, group.cores, hosts.speed(HostId(host)))
+        (
+            host,
+            text_cell(&group.host_name(number)),
+            text_cell(&group.name),
+            group.cores,
+            hosts.speed(HostId(host)),
+        )
     });
     write_table(out, &["host", "name", "group", "cores", "speed"], rows)
 }
@@ -155,6 +162,17 @@ pub fn write_outages(out: impl Write, history: &History) -> csv::Result<()> {
         (it.host.0, kind, it.started.seconds(), it.finished.seconds())
     });
     write_table(out, &["host", "kind", "started_s", "finished_s"], rows)
+}
+
+/// Returns a name as a cell that spreadsheets show and do not evaluate. Some split cells at `;`.
+fn text_cell(name: &str) -> String {
+    let name = printable(name);
+    let parts = name.split(';').map(|part| {
+        let is_formula = part.trim_start_matches([' ', '"']).starts_with(['=', '+', '-', '@']);
+        let is_number = part.parse().is_ok_and(f64::is_finite);
+        if is_formula && !is_number { format!("'{part}") } else { part.to_owned() }
+    });
+    Vec::from_iter(parts).join(";")
 }
 
 fn write_table(

@@ -1,35 +1,33 @@
 //! Text files that people give to the simulator.
 
 mod format;
+mod meter;
+pub(crate) mod moment;
 mod table;
 pub(crate) mod xml;
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::Read;
+use std::io::{BufReader, Read};
 use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
 use mesh_protocol::typed::text;
+use serde::de::DeserializeOwned;
+
+use crate::limits::PIECE_BYTES_MAX;
 
 pub(crate) use format::Format;
+pub(crate) use meter::{Meter, ensure_room};
 pub(crate) use table::{Table, read_columns};
 
 /// Maximum time in a file, in seconds. Times beyond 30 years are mistakes.
 pub(crate) const SECONDS_MAX: f64 = 1e9;
 
-/// Bytes of memory that a reader needs per byte of its file.
+/// Bytes of memory per byte of a file, until it is decoded.
 const EXPANSION: u64 = 8;
 /// Number of bytes that are read between two checks of the size.
 const CHUNK_BYTES: u64 = 8 << 20;
-
-/// Returns an error if a reader cannot allocate this many bytes.
-pub(crate) fn ensure_room(bytes: u64) -> Result<(), String> {
-    if bytes <= CHUNK_BYTES || crate::simulation::memory::has_room(bytes) {
-        return Ok(());
-    }
-    Err(format!("reading it needs about {} MiB of memory, more than is available", bytes >> 20))
-}
 
 /// Reads a text file of at most `bytes_max` bytes, which is a multiple of a mebibyte.
 pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String, String> {
@@ -81,6 +79,43 @@ fn read_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
         None if bytes.starts_with(b"\x1f\x8b") => read(&mut MultiGzDecoder::new(bytes.as_slice())),
         None => Ok(bytes),
     }
+}
+
+/// Returns an error if a piece of a file, such as a line, has too many bytes.
+pub(crate) fn ensure_short(piece: &str, bytes: usize) -> Result<(), String> {
+    if bytes <= PIECE_BYTES_MAX {
+        return Ok(());
+    }
+    Err(format!("{piece} is longer than {} MiB", PIECE_BYTES_MAX >> 20))
+}
+
+/// Parses a JSON document, within the available memory.
+pub(crate) fn parse_json<T: DeserializeOwned>(text: &[u8]) -> Result<T, String> {
+    let (mut opened_at, mut is_escaped) = (None, false);
+    for (at, &byte) in text.iter().enumerate() {
+        if byte == b'"' && !is_escaped {
+            match opened_at.take() {
+                Some(start) => ensure_short("a string", at - start)?,
+                None => opened_at = Some(at),
+            }
+        }
+        is_escaped = byte == b'\\' && !is_escaped;
+    }
+    serde_json::from_reader(BufReader::new(meter::Metered::new(text))).map_err(|e| e.to_string())
+}
+
+/// Returns a text of a file in a form that cannot control a terminal, or begin a line of its own.
+pub(crate) fn printable(text: &str) -> String {
+    let mut written = String::with_capacity(text.len());
+    for letter in text.chars() {
+        let reverses = matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        if letter.is_control() || reverses {
+            written += &format!("\\u{:04x}", u32::from(letter));
+        } else {
+            written.push(letter);
+        }
+    }
+    written
 }
 
 /// Parses a finite number from 0 to `max`. The error calls it `name`.

@@ -3,7 +3,8 @@
 use csv::{DeserializeErrorKind, ErrorKind, ReaderBuilder, StringRecord, Trim};
 use serde::de::DeserializeOwned;
 
-use super::Notes;
+use super::meter::Metered;
+use super::{Notes, ensure_short};
 
 /// Separators of cells. Spreadsheets use the second where a comma begins a fraction.
 const SEPARATORS: [u8; 5] = *b",;\t| ";
@@ -32,7 +33,12 @@ pub(crate) fn read_columns<T: DeserializeOwned>(
         names.iter().map(|name| header.iter().position(|cell| cell == name)).collect()
     };
     let table = Table::find(text, columns).ok_or("no header has all columns")?;
-    Ok(table.read(numbers_from, notes)?.into_iter().map(|(_, row)| row).collect())
+    let mut rows = Vec::new();
+    table.read(numbers_from, notes, |_, row| {
+        rows.push(row);
+        Ok(())
+    })?;
+    Ok(rows)
 }
 
 impl<'a> Table<'a> {
@@ -44,19 +50,35 @@ impl<'a> Table<'a> {
     ) -> Option<Self> {
         SEPARATORS.into_iter().find_map(|separator| {
             rows(text, separator).take(HEADER_ROWS_MAX).enumerate().find_map(|(at, header)| {
-                let header = header.ok()?;
+                let mut header = header.ok()?;
+                // A header may be a comment, whose sign stands above no column.
+                let is_narrower = |row: StringRecord| row.len() < header.len();
+                if header[0] == *"#"
+                    && rows(text, separator)
+                        .nth(at + 1)
+                        .and_then(Result::ok)
+                        .is_some_and(is_narrower)
+                {
+                    header = header.iter().skip(1).collect();
+                }
                 let columns = columns(&Vec::from_iter(header.iter().map(plain_name)))?;
                 Some(Self { text, separator, skipped: at + 1, header, columns })
             })
         })
     }
 
-    /// Reads the rows, each with its line. The columns from `numbers_from` on have numbers.
+    /// Returns the name of one of the columns to read.
+    pub(crate) fn name(&self, column: usize) -> &str {
+        &self.header[self.columns[column]]
+    }
+
+    /// Visits the rows, each with its line. The columns from `numbers_from` on have numbers or dates.
     pub(crate) fn read<T: DeserializeOwned>(
         &self,
         numbers_from: usize,
         notes: &mut Notes,
-    ) -> Result<Vec<(u64, T)>, String> {
+        mut visit: impl FnMut(u64, T) -> Result<(), String>,
+    ) -> Result<(), String> {
         for (at, name) in
             self.header.iter().enumerate().filter(|(at, _)| !self.columns.contains(at))
         {
@@ -70,7 +92,6 @@ impl<'a> Table<'a> {
             }
         }
         let mark = self.decimal_mark(numbers_from);
-        let mut read = Vec::new();
         let mut rows = self.body().peekable();
         while let Some(row) = rows.next() {
             let row = row?;
@@ -78,14 +99,15 @@ impl<'a> Table<'a> {
             let labels = [row.iter().find(|cell| !cell.is_empty()), row.get(self.columns[0])];
             if !labels.into_iter().flatten().any(is_total) {
                 let cells = self.cells(&row, numbers_from, mark);
-                read.push((line, cells.map_err(|problem| format!("line {line}: {problem}"))?));
+                let visited = cells.and_then(|cells| visit(line, cells));
+                visited.map_err(|problem| format!("line {line}: {problem}"))?;
             } else if rows.peek().is_none() {
                 notes.add(format!("line {line} is skipped as the total of the other rows"));
             } else {
                 return Err(format!("line {line} looks like a sum of other rows; remove it"));
             }
         }
-        Ok(read)
+        Ok(())
     }
 
     /// Returns the rows below the header, without comments, and without the further headers of logs
@@ -107,9 +129,9 @@ impl<'a> Table<'a> {
         if self.separator == b',' {
             return Some('.');
         }
-        let shown = self.body().flatten().find_map(|row| {
+        let shown = self.body().map_while(Result::ok).find_map(|row| {
             let cells = self.columns[numbers_from..].iter().filter_map(|&column| row.get(column));
-            cells.filter(|cell| !may_have_thousands(cell)).find_map(|cell| {
+            cells.filter(|cell| !may_have_thousands(cell) && !is_date(cell)).find_map(|cell| {
                 let mut marks = cell.chars().filter(|mark| ['.', ','].contains(mark));
                 marks.next().filter(|_| marks.next().is_none())
             })
@@ -130,7 +152,7 @@ impl<'a> Table<'a> {
         for (at, &column) in self.columns.iter().enumerate() {
             let name = &self.header[column];
             let cell = row.get(column).ok_or_else(|| format!("the column {name} is missing"))?;
-            if at < numbers_from {
+            if at < numbers_from || is_date(cell) {
                 cells.push_field(cell);
                 continue;
             }
@@ -174,6 +196,11 @@ fn is_total(cell: &str) -> bool {
     labels.iter().any(|label| cell.trim_end_matches(':').eq_ignore_ascii_case(label))
 }
 
+/// Returns true for a cell whose points and commas belong to a date or a time of day.
+fn is_date(cell: &str) -> bool {
+    cell.contains(':') || cell.contains(", ") || cell.matches('.').count() == 2
+}
+
 /// Returns true for numbers such as `1.200` and `1,200`, which are 1200 in some countries.
 fn may_have_thousands(cell: &str) -> bool {
     cell.split_once(['.', ',']).is_some_and(|(before, after)| {
@@ -185,8 +212,9 @@ fn may_have_thousands(cell: &str) -> bool {
 fn rows(text: &str, separator: u8) -> impl Iterator<Item = Result<StringRecord, String>> {
     let mut builder = ReaderBuilder::new();
     builder.delimiter(separator).has_headers(false).flexible(true).trim(Trim::All);
-    let rows = builder.from_reader(text.as_bytes()).into_records().map(move |row| {
+    let rows = builder.from_reader(Metered::new(text.as_bytes())).into_records().map(move |row| {
         let row = row.map_err(|e| e.to_string())?;
+        ensure_short("a row", row.len() + row.as_slice().len())?;
         // A quotation mark after a space does not quote, and aligned columns have many spaces.
         if separator != b' ' && !row.as_slice().contains('"') {
             return Ok(row);

@@ -197,6 +197,7 @@ impl<'a> MeshSim<'a> {
             self.memory.grow(EVENT_BYTES)?;
             self.apply_after_cpu_time(event);
             self.follow_sessions();
+            self.world.topology.check_routes()?;
             if let Some(error) = self.error.take() {
                 return Err(error);
             }

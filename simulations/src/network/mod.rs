@@ -17,14 +17,20 @@
 //!
 //! No model fetches one object from several sources, or ranges of it.
 
+mod exchange;
 mod fair_share;
 
+pub(crate) use exchange::Exchange;
 pub use fair_share::{FairShare, FlowId};
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::limits::HOPS_MAX;
 use crate::platform::{HostId, Hosts, Link, Platform, RoutedLink, Routes, Tcp};
+use crate::simulation::RunError;
+
+/// Memory of a simulation for each link, in bytes.
+pub(crate) const LINK_BYTES: u64 = 128;
 
 /// Bytes of acknowledgements for each byte of data.
 const ACKNOWLEDGEMENTS: f64 = 0.05;
@@ -101,6 +107,8 @@ pub struct Topology {
     tcp: Option<Tcp>,
     /// Latency and rate that no path falls behind.
     worst: (f64, f64),
+    /// Message about the first path that was needed and has no route.
+    gap: OnceLock<String>,
 }
 
 impl Topology {
@@ -136,9 +144,11 @@ impl Topology {
         };
         // One link more than a path can have covers the rounding of sums.
         let links = 1 + if routes.is_some() { HOPS_MAX } else { 5 };
-        let latency_s = links as f64 * latencies_s.iter().copied().fold(0.0, f64::max);
+        let latency_s = links as f64 * latencies_s.iter().copied().fold(0.0, f64::max)
+            + routes.as_ref().map_or(0.0, |routes| routes.distance_max_s());
         let worst = (latency_s, bandwidth.iter().copied().fold(f64::INFINITY, f64::min));
-        Self { bandwidth, latencies_s, is_shared, groups_at: 2 * hosts.len(), routes, tcp, worst }
+        let (groups_at, gap) = (2 * hosts.len(), OnceLock::new());
+        Self { bandwidth, latencies_s, is_shared, groups_at, routes, tcp, worst, gap }
     }
 
     /// Returns the bandwidth of every link, in bytes per second.
@@ -146,16 +156,23 @@ impl Topology {
         &self.bandwidth
     }
 
-    /// Visits the links from one host to another.
-    fn walk(&self, hosts: &Hosts, from: HostId, to: HostId, mut cross: impl FnMut(usize)) {
+    /// Visits the links from one host to another, and returns the latency that belongs to none of
+    /// them. Returns `None` if a platform file has no usable route.
+    fn walk(
+        &self,
+        hosts: &Hosts,
+        from: HostId,
+        to: HostId,
+        mut cross: impl FnMut(usize),
+    ) -> Option<f64> {
         if from == to {
-            return;
+            return Some(0.0);
         }
         let (source, target) = (hosts.group_index(from), hosts.group_index(to));
         if let Some(routes) = &self.routes {
-            return routes
-                .between((source, from.0), (target, to.0))
-                .for_each(|link| cross(link as usize));
+            let route = routes.between((source, from.0), (target, to.0)).ok()?;
+            route.links().iter().for_each(|&link| cross(link as usize));
+            return Some(route.distance_s);
         }
         cross(2 * from.index());
         if source != target {
@@ -166,6 +183,17 @@ impl Topology {
             cross(self.groups_at + 2 * target + 1);
         }
         cross(2 * to.index() + 1);
+        Some(0.0)
+    }
+
+    /// Returns whether data can move from one host to another.
+    pub(crate) fn has_route(&self, hosts: &Hosts, from: HostId, to: HostId) -> bool {
+        self.routes.is_none() || self.find_path(hosts, from, to).is_some()
+    }
+
+    /// Returns an error if [`Self::path`] was called for two hosts without a route.
+    pub(crate) fn check_routes(&self) -> Result<(), RunError> {
+        self.gap.get().map_or(Ok(()), |gap| Err(RunError::Route(gap.clone())))
     }
 
     /// Returns the seconds until the first byte arrives, and the rate that the window of TCP allows,
@@ -176,11 +204,40 @@ impl Topology {
         })
     }
 
-    /// Returns the path of a transfer, and its latency in seconds.
+    /// Returns the path of a transfer, and its latency in seconds. If a platform file has no route for
+    /// it, the path is empty, and the simulation ends with an error.
     pub fn path(&self, hosts: &Hosts, from: HostId, to: HostId) -> (Path, f64) {
+        self.find_path(hosts, from, to).unwrap_or_else(|| {
+            // The route that is missing may be that of the acknowledgements.
+            let gap = self.explain(hosts, from, to).or_else(|| self.explain(hosts, to, from));
+            self.gap.get_or_init(|| gap.unwrap_or_default());
+            (Path::default(), 0.0)
+        })
+    }
+
+    /// Returns the message about two hosts without a usable route.
+    fn explain(&self, hosts: &Hosts, from: HostId, to: HostId) -> Option<String> {
+        let [from, to] = [from, to].map(|host| (hosts.group_index(host), host.0));
+        let routes = self.routes.as_ref()?;
+        Some(routes.explain(from, to, routes.between(from, to).err()?))
+    }
+
+    /// Returns whether all transfers take no time.
+    pub(crate) fn is_instant(&self) -> bool {
+        self.routes.is_none() && self.worst == (0.0, f64::INFINITY)
+    }
+
+    /// Returns the latency and the bandwidth of an idle path. Hosts without a route count as far
+    /// apart.
+    pub(crate) fn idle_link(&self, hosts: &Hosts, from: HostId, to: HostId) -> (f64, f64) {
+        let path = self.find_path(hosts, from, to);
+        path.map_or(self.worst, |(path, latency_s)| (latency_s, self.bottleneck(&path)))
+    }
+
+    fn find_path(&self, hosts: &Hosts, from: HostId, to: HostId) -> Option<(Path, f64)> {
         let mut path = Path::default();
         let (mut latency_s, mut queued_s) = (0.0, 0.0);
-        self.walk(hosts, from, to, |link| {
+        let distance_s = self.walk(hosts, from, to, |link| {
             latency_s += self.latencies_s[link];
             if let Some(tcp) = &self.tcp {
                 queued_s += tcp.queued_bytes * tcp.bandwidth_factor / self.bandwidth[link];
@@ -190,7 +247,8 @@ impl Topology {
             } else {
                 path.limit = path.limit.min(self.bandwidth[link]);
             }
-        });
+        })?;
+        latency_s += distance_s;
         let (delay_s, limit) = self.delay_and_limit(latency_s);
         path.limit = path.limit.min(limit);
         // Without latency, SimGrid leaves the weight at 1.
@@ -204,9 +262,9 @@ impl Topology {
                 } else {
                     path.limit = path.limit.min(self.bandwidth[link] / ACKNOWLEDGEMENTS);
                 }
-            });
+            })?;
         }
-        (path, delay_s)
+        Some((path, delay_s))
     }
 
     /// Returns the smallest bandwidth on the path, in bytes per second.
@@ -215,14 +273,14 @@ impl Topology {
     }
 
     /// Returns the seconds that a transfer takes without other transfers, and without its
-    /// acknowledgements.
+    /// acknowledgements. Hosts without a route count as far apart.
     pub fn uncontended_s(&self, hosts: &Hosts, from: HostId, to: HostId, bytes: u64) -> f64 {
         let (mut latency_s, mut rate) = (0.0, f64::INFINITY);
-        self.walk(hosts, from, to, |link| {
+        let distance_s = self.walk(hosts, from, to, |link| {
             latency_s += self.latencies_s[link];
             rate = rate.min(self.bandwidth[link]);
         });
-        self.seconds((latency_s, rate), bytes)
+        self.seconds(distance_s.map_or(self.worst, |more_s| (latency_s + more_s, rate)), bytes)
     }
 
     /// Returns an upper bound of [`Self::uncontended_s`] for any two hosts.

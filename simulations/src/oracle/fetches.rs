@@ -60,7 +60,9 @@ impl OracleSim<'_> {
         };
         let some = sources.iter().cycle().skip(offset).take(sources.len().min(SOURCES_MAX));
         let candidates = owner.into_iter().chain(some.copied());
-        candidates.min_by_key(|host| self.transfers.outgoing(*host).len())
+        candidates.min_by_key(|&host| {
+            (!self.topology.has_route(&self.hosts, host, to), self.transfers.outgoing(host).len())
+        })
     }
 
     /// Returns the user's host from which `to` fetches an object that all users have.

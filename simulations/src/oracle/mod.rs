@@ -84,6 +84,7 @@ pub(crate) fn simulate_with(
                 sim.plan(plan).map_err(|reason| refusal(policy, now, plan, reason))?;
             }
         }
+        sim.topology.check_routes()?;
     }
     Ok(sim.into_outcome(None))
 }

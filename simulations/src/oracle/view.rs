@@ -257,8 +257,7 @@ impl<'a> View<'a> {
         let sim = self.0;
         let home = sim.home(crate::workload::JobId(0));
         let other = HostId((home.0 + sim.hosts.len() as u32 / 2) % sim.hosts.len() as u32);
-        let (path, latency) = sim.topology.path(&sim.hosts, home, other);
-        (latency, sim.topology.bottleneck(&path))
+        sim.topology.idle_link(&sim.hosts, home, other)
     }
 
     /// Returns the seconds that a transfer takes over an idle path between two hosts.

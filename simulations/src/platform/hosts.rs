@@ -18,7 +18,7 @@ impl HostId {
 #[derive(Debug)]
 pub struct Hosts {
     speed: Vec<f64>,
-    group: Vec<u16>,
+    group: Vec<u32>,
     /// Hosts by falling speed, then by number.
     by_speed: Vec<HostId>,
     /// Position of each host in `by_speed`.
@@ -40,7 +40,7 @@ impl Hosts {
                     Distribution::Constant(speed) if speed > 0.0 => speed,
                     other => other.sample(&mut rng).max(SPEED_MIN),
                 });
-                group.push(index as u16);
+                group.push(index as u32);
             }
         }
         let mut by_speed: Vec<HostId> = (0..speed.len() as u32).map(HostId).collect();
@@ -70,7 +70,7 @@ impl Hosts {
 
     /// Returns the position of a host's group.
     pub fn group_index(&self, host: HostId) -> usize {
-        usize::from(self.group[host.index()])
+        self.group[host.index()] as usize
     }
 
     /// Returns a host's group.

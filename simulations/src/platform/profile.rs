@@ -1,6 +1,6 @@
 //! Profiles of SimGrid: values that change over time.
 
-use crate::input::{SECONDS_MAX, number};
+use crate::input::{Meter, SECONDS_MAX, ensure_short, number};
 
 /// Value that is 1 at the start and changes at given times, once or periodically.
 #[derive(Debug)]
@@ -8,33 +8,44 @@ pub struct Profile {
     /// Seconds since the start of a period, in order, each with the value from then on. Not empty.
     changes: Vec<(f64, f64)>,
     period_s: Option<f64>,
+    /// Largest value, at least 1.
+    pub(crate) peak: f64,
 }
 
 /// Minimum period, in seconds. Shorter ones would stop virtual time.
 const PERIOD_MIN_S: f64 = 1e-3;
 
-/// Returns the lines that are not comments, with their numbers and words.
-fn lines(text: &str) -> impl Iterator<Item = (usize, Vec<&str>)> {
+/// Maximum value. As a factor of a speed, it is far beyond any hardware.
+const VALUE_MAX: f64 = 1e12;
+
+/// Returns the lines that are not comments, with their numbers and their first words.
+fn lines(text: &str) -> impl Iterator<Item = (usize, &str, Vec<&str>)> {
     let lines = (1..).zip(text.lines().map(str::trim));
     let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(['#', '%']));
-    lines.map(|(number, line)| (number, line.split_whitespace().collect()))
+    lines.map(|(number, line)| (number, line, line.split_whitespace().take(3).collect()))
 }
 
 impl Profile {
     /// Returns whether a text begins like a profile.
     pub(super) fn resembles(text: &str) -> bool {
-        lines(text).next().is_some_and(|(_, words)| match words[..] {
+        lines(text).next().is_some_and(|(.., words)| match words[..] {
             ["PERIODICITY" | "LOOPAFTER" | "STOCHASTIC", ..] => true,
             [time, _] => time.parse::<f64>().is_ok(),
             _ => false,
         })
     }
 
-    /// Parses lines of a time and a value.
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
+    /// Parses lines of a time and a value. `period_s` applies unless a line gives the period.
+    pub(super) fn parse(
+        text: &str,
+        mut period_s: Option<f64>,
+        meter: &mut Meter,
+    ) -> Result<Self, String> {
         let mut changes: Vec<(f64, f64)> = Vec::new();
-        let (mut period_s, mut pause_s) = (None, None);
-        for (line, words) in lines(text) {
+        let mut pause_s = None;
+        for (line, text, words) in lines(text) {
+            ensure_short("a line", text.len())?;
+            meter.advance(text.len())?;
             let read =
                 |name, word, max| number(name, word, max).map_err(|e| format!("line {line}: {e}"));
             match words[..] {
@@ -50,7 +61,7 @@ impl Profile {
                             "line {line}: {time} s is earlier than the time before"
                         ));
                     }
-                    changes.push((time, read("the value", value, 1.0)?));
+                    changes.push((time, read("the value", value, VALUE_MAX)?));
                 }
                 _ => return Err(format!("line {line} is not a time and a value")),
             }
@@ -64,7 +75,10 @@ impl Profile {
             Some(period) if period < last_s.max(PERIOD_MIN_S) => {
                 Err(format!("the period of {period} s is shorter than the profile, or than 1 ms"))
             }
-            _ => Ok(Self { changes, period_s }),
+            _ => {
+                let peak = changes.iter().map(|(_, value)| *value).fold(1.0, f64::max);
+                Ok(Self { changes, period_s, peak })
+            }
         }
     }
 
@@ -89,8 +103,8 @@ impl Profile {
         Some((gone, first(true).unwrap_or(f64::INFINITY)))
     }
 
-    /// Returns the seconds from `start_s` that `work_s` seconds at full speed take, if the values are
-    /// shares of the full speed. Infinite if the work never ends.
+    /// Returns the seconds from `start_s` that `work_s` seconds at the nominal speed take, if the values
+    /// are factors of that speed. Infinite if the work never ends.
     pub(crate) fn stretch(&self, start_s: f64, work_s: f64) -> f64 {
         let count = self.changes.len();
         let round = self.period_s.map_or(0.0, |period| (start_s / period).floor());
@@ -130,25 +144,29 @@ impl Profile {
 mod tests {
     use super::*;
 
+    fn parse(text: &str) -> Result<Profile, String> {
+        Profile::parse(text, None, &mut Meter::default())
+    }
+
     #[test]
     fn work_slows_down_with_the_profile() {
-        let once = Profile::parse("2 0.5\n6 0\n7 1").unwrap();
+        let once = parse("2 0.5\n6 0\n7 1").unwrap();
         assert_eq!(
             [once.stretch(0.0, 1.0), once.stretch(0.0, 5.0), once.stretch(4.0, 2.0)],
             [1.0, 8.0, 4.0]
         );
         // Each period of 4 s does 3 s of work.
-        let periodic = Profile::parse("0 1\n2 0.5\nLOOPAFTER 2").unwrap();
+        let periodic = parse("0 1\n2 0.5\nLOOPAFTER 2").unwrap();
         assert_eq!([periodic.stretch(0.0, 3e6), periodic.stretch(42.0, 7.0)], [4e6, 10.0]);
         for stopped in ["1 0", "1 0\nPERIODICITY 5"] {
-            assert_eq!(Profile::parse(stopped).unwrap().stretch(0.0, 2.0), f64::INFINITY);
+            assert_eq!(parse(stopped).unwrap().stretch(0.0, 2.0), f64::INFINITY);
         }
     }
 
     #[test]
     fn outages_continue_into_the_next_period() {
         let outages = |text: &str| {
-            let (profile, mut next) = (Profile::parse(text).unwrap(), 0);
+            let (profile, mut next) = (parse(text).unwrap(), 0);
             Vec::from_iter(std::iter::from_fn(|| profile.outage(&mut next)).take(2))
         };
         assert_eq!(outages("PERIODICITY 10\n1 1\n8 0"), [(8.0, 11.0), (18.0, 21.0)]);

@@ -9,6 +9,7 @@ use super::{
     SharedMachine, SimGrid, Stragglers, Tcp, outages, simgrid,
 };
 use crate::config::{ConfigError, Section, Unit};
+use crate::input::moment::{UNIX_MAX_S, parse_clear_date};
 use crate::input::{SECONDS_MAX, read_text};
 use crate::kernel::{Distribution, SimDuration, SimTime};
 use crate::limits::{CORES_MAX, GROUPS_MAX, HOSTS_MAX, INPUT_BYTES_MAX};
@@ -269,8 +270,10 @@ fn read_churn(
     [there, away]: [&'static str; 2],
 ) -> Result<Churn, ConfigError> {
     let form = "a CSV file with the columns node, gone_s, back_s; or a state profile of SimGrid";
-    let read =
-        |path: &Path, notes: &mut _| outages::parse(&read_text(path, INPUT_BYTES_MAX)?, notes);
+    let origin_s = if section.has("trace") { read_origin(section)? } else { None };
+    let read = |path: &Path, notes: &mut _| {
+        outages::parse(&read_text(path, INPUT_BYTES_MAX)?, origin_s, notes)
+    };
     let churn = if let Some(recorded) = section.load("trace", form, read)? {
         recorded
     } else if section.has("outages") {
@@ -296,6 +299,17 @@ fn read_churn(
     };
     section.finish()?;
     Ok(churn)
+}
+
+/// Reads the time of a trace at which the simulation starts, in seconds.
+fn read_origin(section: &Section<'_>) -> Result<Option<f64>, ConfigError> {
+    if let Some(date) = section.text("origin").ok().flatten().and_then(parse_clear_date) {
+        return Ok(Some(date));
+    }
+    section.number("origin", Unit::Seconds, 0.0..=UNIX_MAX_S).map_err(|_| {
+        let allowed = "seconds, or a date in quotation marks such as \"2024-01-31 09:30\"";
+        section.wrong("origin", "not a time", allowed)
+    })
 }
 
 /// Reads outages that the scenario lists, and that all hosts of the group share.

@@ -38,6 +38,8 @@ impl Capacity {
             tasks().map(|task| graph.cores(task)).min().filter(|_| !graph.is_batch()).unwrap_or(1);
         for host in (0..hosts.len() as u32).map(HostId) {
             let (group, speed) = (hosts.group(platform, host), hosts.speed(host));
+            let profile = platform.simgrid.speeds.get(hosts.group_index(host));
+            let speed = speed * profile.and_then(Option::as_ref).map_or(1.0, |it| it.peak);
             if group.cores < fewest {
                 continue;
             }

@@ -63,6 +63,9 @@ pub enum RunError {
         /// Error of the conversion.
         reason: String,
     },
+    /// A transfer needs a route that the platform file lacks, or that is not modelled.
+    #[error("the simulation moves data, and {0}")]
+    Route(String),
     /// The simulation does not fit into the memory of this process.
     #[error(
         "the simulation needs about {} MiB more memory, and {} MiB are available; use fewer tasks or hosts",

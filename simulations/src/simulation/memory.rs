@@ -25,7 +25,7 @@ static RELEASED: Condvar = Condvar::new();
 
 /// Returns the number of bytes that this process may still allocate, by the limits of the process,
 /// of its control groups and of the machine.
-fn available() -> u64 {
+pub(crate) fn available() -> u64 {
     let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
     let status = Status::of("self");
     let of_process = [(Resource::As, "VmSize"), (Resource::Data, "VmData")].map(|(limit, used)| {

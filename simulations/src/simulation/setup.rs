@@ -54,7 +54,8 @@ impl Setup<'_> {
         let of_hosts: u64 =
             groups.map(|it| u64::from(it.count) * (host + u64::from(it.cores) * core)).sum();
         let (tasks, objects) = (self.graph.tasks().len() as u64, self.graph.objects().len() as u64);
-        Reservation::new(tasks * task + objects * object + of_hosts)
+        let links = self.platform.simgrid.routes.as_ref().map_or(0, |it| it.links.len() as u64);
+        Reservation::new(tasks * task + objects * object + of_hosts + links * network::LINK_BYTES)
     }
 
     /// Draws the duration of one execution attempt: sandbox start, plus work at the host's speed.

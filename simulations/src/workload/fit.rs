@@ -37,14 +37,10 @@ impl Workload {
         if is_protocol && platform.simgrid.speeds.iter().any(Option::is_some) {
             return refuse("speed profiles");
         }
-        let missing = platform.simgrid.routes.as_ref().and_then(|routes| routes.missing.as_ref());
-        if let Some(pair) = missing.filter(|_| is_protocol || self.has_data()) {
-            let allowed = "routes between all hosts, or a workload without data";
-            return Err(root.wrong(
-                "platform",
-                format_args!("the file has no route {pair}"),
-                allowed,
-            ));
+        let routes = platform.simgrid.routes.as_ref().filter(|_| !self.is_batch());
+        let warnings = routes.map(|routes| routes.warnings()).unwrap_or_default();
+        if !warnings.is_empty() && (is_protocol || self.has_data()) {
+            warnings.iter().for_each(|warning| root.warn("platform", warning));
         }
         Ok(())
     }

@@ -260,6 +260,9 @@ pub struct Spec<'a> {
     pub memory: u64,
 }
 
+/// Memory of a name beside its letters, in bytes.
+const NAME_BYTES: usize = 48;
+
 /// Builder of graphs.
 #[derive(Debug, Default)]
 pub struct Builder {
@@ -269,6 +272,8 @@ pub struct Builder {
     overflow: bool,
     /// Size of the graph at the last check of the memory.
     checked_bytes: usize,
+    /// Memory of the names of tasks and classes.
+    text_bytes: usize,
 }
 
 impl Builder {
@@ -358,6 +363,7 @@ impl Builder {
         if !self.overflow {
             self.graph.names.resize(task.index(), Box::default());
             self.graph.names.push(name.into());
+            self.text_bytes += name.len() + NAME_BYTES;
         }
     }
 
@@ -416,9 +422,12 @@ impl Builder {
 
     /// Returns false if the tables of the graph might not be able to double.
     fn has_memory(&mut self) -> bool {
-        let Graph { tasks, objects, inputs, .. } = &self.graph;
+        let Graph { tasks, objects, inputs, jobs, demands, .. } = &self.graph;
         let bytes = size_of_val(&tasks[..])
             + size_of_val(&objects[..])
+            + size_of_val(&jobs[..])
+            + size_of_val(&demands[..])
+            + self.text_bytes
             + 2 * size_of_val(&inputs.items[..]);
         if !self.overflow && bytes > self.checked_bytes + (16 << 20) {
             self.checked_bytes = bytes;
@@ -437,6 +446,7 @@ impl Builder {
             self.graph.classes.push(name.to_owned());
         }
         self.classes.insert(name.to_owned(), id);
+        self.text_bytes += 2 * (name.len() + NAME_BYTES);
         id
     }
 

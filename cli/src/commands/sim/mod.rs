@@ -13,6 +13,7 @@ use mesh_simulations::experiment::{
     SweepError, SweepResult, machine_toml,
 };
 use mesh_simulations::kernel::SimDuration;
+use mesh_simulations::simulation::RunError;
 
 use super::{counted, print_line};
 use crate::args::{
@@ -261,7 +262,7 @@ impl From<ConfigError> for CliError {
 impl From<SimulationError> for CliError {
     fn from(error: SimulationError) -> Self {
         let code = match error {
-            SimulationError::TooLarge(_) => exit::DATA,
+            SimulationError::TooLarge(_) | SimulationError::Run(RunError::Route(_)) => exit::DATA,
             SimulationError::Run(_) => exit::FOUND_WRONG,
         };
         Self::new(code, error)

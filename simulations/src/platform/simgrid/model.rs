@@ -1,7 +1,8 @@
-//! Routes of a platform file, and models of TCP.
+//! Parts of a platform that follow SimGrid, and its models of TCP.
 
 use std::sync::Arc;
 
+use super::Routes;
 use crate::config::{ConfigError, Section, Unit};
 use crate::platform::{Link, Profile};
 
@@ -16,54 +17,12 @@ pub struct SimGrid {
     pub(crate) speeds: Vec<Option<Arc<Profile>>>,
 }
 
-/// Links of a platform file, and those that a transfer between two hosts crosses. Each group is a
-/// site: a single host, or a cluster.
-#[derive(Debug)]
-pub(crate) struct Routes {
-    pub(crate) links: Vec<RoutedLink>,
-    pub(crate) sites: Vec<Site>,
-    /// Start in `hops` of the route for each ordered pair of sites, and the end of the last one.
-    pub(super) starts: Vec<u32>,
-    pub(super) hops: Vec<u32>,
-    /// Description of a pair of sites without a route. No data may move on such a platform.
-    pub(crate) missing: Option<String>,
-}
-
 /// Link in one direction, or in both if they share its bandwidth.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RoutedLink {
     pub(crate) link: Link,
     /// False if each transfer may use the whole bandwidth.
     pub(crate) is_shared: bool,
-}
-
-/// Hosts that reach all others by the same routes. A single host has no links of its own.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Site {
-    pub(super) first_host: u32,
-    /// Links that the site's first host crosses to send, and to receive. Those of host n have
-    /// numbers that are larger by n.
-    pub(super) own: [Vec<u32>; 2],
-    pub(super) backbone: Option<u32>,
-}
-
-impl Routes {
-    /// Returns the links between two different hosts, each given as its site and its number.
-    pub(crate) fn between(
-        &self,
-        from: (usize, u32),
-        to: (usize, u32),
-    ) -> impl Iterator<Item = u32> {
-        let own = |(site, host): (usize, u32), way: usize| {
-            let site = &self.sites[site];
-            site.own[way].iter().map(move |link| link + host - site.first_host)
-        };
-        let pair = from.0 * self.sites.len() + to.0;
-        let hops = &self.hops[self.starts[pair] as usize..self.starts[pair + 1] as usize];
-        let second_backbone = self.sites[to.0].backbone.filter(|_| from.0 != to.0);
-        let out = own(from, 0).chain(self.sites[from.0].backbone);
-        out.chain(hops.iter().copied()).chain(second_backbone).chain(own(to, 1))
-    }
 }
 
 /// Flow model of TCP, in which a transfer's share of a link is inversely proportional to its

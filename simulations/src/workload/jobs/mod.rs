@@ -4,13 +4,16 @@
 //! runs at the speed of the slowest.
 
 mod batsim;
+mod profiles;
 mod swf;
 
 use std::path::Path;
 
+use self::profiles::{Profiles, Timer};
 use super::{Builder, Demand, Spec};
 use crate::config::{ConfigError, Section};
-use crate::input::{Format, Notes, read_lossy};
+use crate::input::moment::{UNIX_MIN_S, start_note};
+use crate::input::{Format, Notes, SECONDS_MAX, read_lossy};
 use crate::kernel::{Distribution, SimDuration, SimTime};
 use crate::limits::INPUT_BYTES_MAX;
 use crate::platform::Platform;
@@ -24,6 +27,7 @@ pub(super) struct Jobs {
     processors: Option<u64>,
     /// True if the file counts whole hosts.
     counts_hosts: bool,
+    profiles: Profiles,
 }
 
 #[derive(Debug)]
@@ -35,6 +39,8 @@ struct BatchJob {
     work_s: f64,
     /// True if the job takes `work_s` at any speed.
     is_delay: bool,
+    /// Position of its profile, if that has delays or communication, which do not scale with speed.
+    profile: Option<usize>,
     demand: Demand,
 }
 
@@ -64,6 +70,18 @@ impl Jobs {
             return Err("the file has no job with a submit time, a run time and processors".into());
         }
         found.jobs.sort_by(|a, b| a.submit_s.total_cmp(&b.submit_s));
+        let origin_s = found.jobs[0].submit_s;
+        if origin_s >= UNIX_MIN_S {
+            found.jobs.iter_mut().for_each(|job| job.submit_s -= origin_s);
+            notes.add(start_note(origin_s));
+        }
+        if let Some(job) = found.jobs.iter().find(|job| job.submit_s > SECONDS_MAX) {
+            return Err(format!(
+                "job {} arrives more than {SECONDS_MAX:e} s after the start; either all submit times \
+                 or none must be Unix times",
+                job.id
+            ));
+        }
         for job in found.jobs.iter().filter(|job| job.demand.requested_s.is_none()) {
             notes.count(
                 "jobs without a requested time request their run time",
@@ -73,8 +91,8 @@ impl Jobs {
         Ok(found)
     }
 
-    /// Checks that all jobs can run on a platform, and removes the speeds that delays do not have.
-    pub(super) fn fit(&self, platform: &mut Platform, notes: &mut Notes) -> Result<(), String> {
+    /// Checks that all jobs can run on a platform, and adapts those that do not only compute.
+    pub(super) fn fit(&mut self, platform: &mut Platform, notes: &mut Notes) -> Result<(), String> {
         let groups = &mut platform.groups;
         let cores: u64 =
             groups.iter().map(|group| u64::from(group.count) * u64::from(group.cores)).sum();
@@ -94,18 +112,55 @@ impl Jobs {
         }
         let unit = Distribution::Constant(1.0);
         let speeds = &mut platform.simgrid.speeds;
-        let has_speeds =
-            groups.iter().any(|group| group.speed != unit) || speeds.iter().any(Option::is_some);
-        if has_speeds && self.jobs.iter().any(|job| job.is_delay) {
-            if !self.jobs.iter().all(|job| job.is_delay) {
-                return Err(
-                    "delays beside computing profiles are supported only on hosts of speed 1"
-                        .into(),
-                );
+        let has_profiles = speeds.iter().any(Option::is_some);
+        if self.jobs.iter().all(|job| job.is_delay) {
+            if has_profiles || groups.iter().any(|group| group.speed != unit) {
+                notes.add("all jobs are delays, on which the speeds of hosts have no effect");
             }
-            notes.add("all jobs are delays, on which the speeds of hosts have no effect");
             groups.iter_mut().for_each(|group| group.speed = unit);
             speeds.clear();
+            return Ok(());
+        }
+        let is_common = !has_profiles && groups.iter().all(|group| group.speed == groups[0].speed);
+        let speed = match groups[0].speed {
+            Distribution::Constant(speed) if is_common && speed > 0.0 => Some(speed),
+            _ => None,
+        };
+        self.add_waits(platform, speed, notes)
+    }
+
+    /// Converts delays and communication into the work that takes as long at the speed of all hosts.
+    fn add_waits(
+        &mut self,
+        platform: &Platform,
+        speed: Option<f64>,
+        notes: &mut Notes,
+    ) -> Result<(), String> {
+        let mut timer = None;
+        for job in &mut self.jobs {
+            let Some(profile) = job.profile else { continue };
+            let timer = timer.get_or_insert_with(|| Timer::on(platform, speed.unwrap_or(1.0)));
+            let wrong = |problem: &str| format!("job {}: {problem}", job.id);
+            let cost = timer.cost(&self.profiles, (profile, 0), job.demand.cores);
+            let cost = cost.map_err(|problem| wrong(&problem))?;
+            if cost.communicates {
+                let what = match cost.network_s {
+                    0.0 => "communication inside jobs takes no time on this platform",
+                    _ => {
+                        "communication inside jobs takes as long as between the first hosts, on an idle network"
+                    }
+                };
+                notes.count(what, format_args!("job {}", job.id));
+            }
+            let wait_s = if job.is_delay { job.work_s } else { cost.delay_s + cost.network_s };
+            if wait_s > SECONDS_MAX {
+                return Err(wrong(&format!("it takes more than {SECONDS_MAX:e} s")));
+            }
+            if wait_s > 0.0 {
+                let unequal = "beside computations, delays and communication are supported only on \
+                               hosts of one constant speed";
+                job.work_s = cost.work_s + wait_s * speed.ok_or_else(|| wrong(unequal))?;
+            }
         }
         Ok(())
     }

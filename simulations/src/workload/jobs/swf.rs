@@ -2,7 +2,8 @@
 //! The number -1 means unknown.
 
 use super::{BatchJob, Demand, Jobs};
-use crate::input::{Notes, SECONDS_MAX};
+use crate::input::moment::{UNIX_MAX_S, parse_clear_date};
+use crate::input::{Meter, Notes, SECONDS_MAX, ensure_short};
 
 const FIELDS: [&str; 18] = [
     "job number",
@@ -30,8 +31,11 @@ const IGNORED: [usize; 9] = [2, 5, 6, 9, 12, 14, 15, 16, 17];
 
 pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Jobs, String> {
     let mut found = Jobs::default();
+    let mut meter = Meter::default();
     // DOS ends a file with a control character.
     for (line, text) in (1..).zip(text.trim_end_matches('\x1a').lines()) {
+        ensure_short("a line", text.len())?;
+        meter.advance(text.len())?;
         let (data, comment) = text.split_once([';', '#']).unwrap_or((text, ""));
         if let Some(count) = comment.trim().strip_prefix("MaxProcs:") {
             found.processors = count.split_whitespace().next().and_then(|count| count.parse().ok());
@@ -47,7 +51,7 @@ pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Jobs, String> {
 
 /// Reads a line. Returns `None` if it describes nothing that can run.
 fn job(data: &str, line: usize, notes: &mut Notes) -> Result<Option<BatchJob>, String> {
-    let words = Vec::from_iter(data.split_whitespace());
+    let words = Vec::from_iter(data.split_whitespace().take(FIELDS.len() + 1));
     if words.len() < FIELDS.len() {
         return Err(format!(
             "a job of SWF has 18 fields with spaces between them, and this line {}",
@@ -66,6 +70,16 @@ fn job(data: &str, line: usize, notes: &mut Notes) -> Result<Option<BatchJob>, S
             FIELDS[at], words[at]
         )),
     };
+    let submit_s = match words[1].parse().ok().or_else(|| parse_clear_date(words[1])) {
+        Some(time) if (0.0..=UNIX_MAX_S).contains(&time) => Some(time),
+        Some(time) if time < 0.0 => None,
+        _ => {
+            return Err(format!(
+                "the submit time is {:?}, not -1, seconds, or a date such as 2024-01-31T09:30:00",
+                words[1]
+            ));
+        }
+    };
     let positive = |at| field(at).map(|number| number.filter(|&number| number > 0.0));
     let place = format_args!("line {line}");
     // A further line has the whole job.
@@ -74,7 +88,7 @@ fn job(data: &str, line: usize, notes: &mut Notes) -> Result<Option<BatchJob>, S
         return Ok(None);
     }
     let (Some(submit_s), Some(work_s), Some(cores)) =
-        (field(1)?, field(3)?, positive(4)?.or(positive(7)?))
+        (submit_s, field(3)?, positive(4)?.or(positive(7)?))
     else {
         notes.count("jobs without a submit time, a run time or processors are skipped", place);
         return Ok(None);
@@ -95,6 +109,7 @@ fn job(data: &str, line: usize, notes: &mut Notes) -> Result<Option<BatchJob>, S
         submit_s,
         work_s,
         is_delay: false,
+        profile: None,
         demand: Demand { cores: cores.ceil() as u32, requested_s },
     }))
 }

@@ -10,7 +10,7 @@ use super::events::{HERE, RunEvent, TraceEvents};
 use super::members::{RecordedMesh, Traffic};
 use super::objects::{Contents, Grouping, Walk};
 use super::{RecordedBuild, TimeSource, Trace, TracedTask};
-use crate::input::read_text;
+use crate::input::{parse_json, read_text};
 use crate::limits::TRACE_BYTES_MAX;
 
 const SCHEMA: &str = "mesh-trace/1";
@@ -52,14 +52,13 @@ pub(super) fn open(path: &Path) -> Result<Trace, String> {
 }
 
 pub(super) fn parse(text: &[u8]) -> Result<Trace, String> {
-    let head: Head = serde_json::from_slice(text).map_err(|e| e.to_string())?;
+    let head: Head = parse_json(text)?;
     match head.other_data.and_then(|other| other.schema).as_deref() {
         Some(SCHEMA) => {}
         Some(schema) => return Err(format!("schema {schema:?} is unknown; supported: {SCHEMA}")),
         None => return Err("no otherData.schema: not a trace of mesh build".to_owned()),
     }
-    let File { other_data, trace_events } =
-        serde_json::from_slice(text).map_err(|e| e.to_string())?;
+    let File { other_data, trace_events } = parse_json(text)?;
     let sizes = other_data.objects.iter().map(|name| match name.digest().length {
         bytes if bytes <= BYTES_MAX => Ok(bytes),
         bytes => Err(format!("an object of {bytes} bytes")),

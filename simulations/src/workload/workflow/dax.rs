@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 
 use super::{FILE_BYTES_MAX, Step, class_of, whole_cores};
 use crate::input::xml::Element;
-use crate::input::{Notes, SECONDS_MAX, number};
+use crate::input::{Meter, Notes, SECONDS_MAX, ensure_room, ensure_short, number};
 
 pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Vec<Step>, String> {
     let root = Element::parse(text)?;
     let mut steps = Vec::new();
     let mut sizes = BTreeMap::new();
     let mut dependencies = Vec::new();
+    let mut meter = Meter::default();
     for element in &root.children {
-        match element.name.as_str() {
-            "job" => steps.push(job(element, &mut sizes, notes)?),
+        meter.advance(element.size())?;
+        match element.name() {
+            "job" => steps.push(job(element, &mut sizes, &mut meter, notes)?),
             "child" => dependencies.push(element),
             "dax" | "dag" => {
                 return Err(element.error("workflows inside workflows are not supported"));
@@ -21,6 +23,8 @@ pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Vec<Step>, String> 
             other => notes.ignore(&format!("<{other}>")),
         }
     }
+    let parents: usize = dependencies.iter().map(|child| child.children.len()).sum();
+    ensure_room((100 * steps.len() + 32 * parents + text.len()) as u64)?;
     let positions: BTreeMap<String, usize> =
         steps.iter().enumerate().map(|(at, step)| (step.id.clone(), at)).collect();
     for child in dependencies {
@@ -28,7 +32,9 @@ pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Vec<Step>, String> 
         let at =
             positions.get(id).ok_or_else(|| child.error(format_args!("no job has the id {id}")))?;
         for parent in &child.children {
-            steps[*at].parents.push(parent.need("ref")?.to_owned());
+            let name = parent.need("ref")?;
+            let unknown = || format!("task {id:?} has the unknown parent {name:?}");
+            steps[*at].parents.push(*positions.get(name).ok_or_else(unknown)?);
         }
     }
     Ok(steps)
@@ -38,6 +44,7 @@ pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Vec<Step>, String> 
 fn job<'a>(
     job: &'a Element,
     sizes: &mut BTreeMap<&'a str, u64>,
+    meter: &mut Meter,
     notes: &mut Notes,
 ) -> Result<Step, String> {
     job.ignore_others(&["id", "name", "namespace", "version", "level", "runtime", "cores"], notes);
@@ -46,7 +53,9 @@ fn job<'a>(
     let mut step = Step { id: id.to_owned(), class, ..Step::default() };
     let (mut runtime, mut cores) = (job.get("runtime"), job.get("cores"));
     for element in &job.children {
-        match (element.name.as_str(), element.get("key")) {
+        meter.advance(element.size())?;
+        ensure_short("its text", element.text.len()).map_err(|long| element.error(long))?;
+        match (element.name(), element.get("key")) {
             ("uses", _) => uses(element, &mut step, sizes, notes)?,
             ("profile", Some("runtime")) => runtime = runtime.or(Some(&element.text)),
             ("profile", Some("cores")) => cores = cores.or(Some(&element.text)),
@@ -79,12 +88,19 @@ fn uses<'a>(
     if first != bytes {
         notes.count("a file with several sizes has the first one", name);
     }
+    let file = || (name.to_owned(), first);
     match element.need("link")? {
-        "input" => step.inputs.push((name.to_owned(), first)),
-        "output" => step.outputs.push((name.to_owned(), first)),
+        "input" => step.inputs.push(file()),
+        "output" => step.outputs.push(file()),
+        "inout" => {
+            step.inputs.push(file());
+            step.outputs.push(file());
+        }
+        other @ ("none" | "checkpoint") => notes.ignore(&format!("files with link=\"{other}\"")),
         other => {
-            return Err(element
-                .error(format_args!("link=\"{other}\" is not supported, only input, output")));
+            return Err(element.error(format_args!(
+                "link=\"{other}\" is not supported, only input, output, inout"
+            )));
         }
     }
     Ok(())

@@ -1,15 +1,14 @@
 //! DOT graphs as SimGrid and DAGGEN use them: the `size` of a node is its floating-point operations,
 //! and that of an edge its bytes.
 //!
-//! A node `root` precedes all other nodes, and a node `end` follows them; these two need no size. An
-//! edge without a size above 0 is a dependency without data.
+//! The nodes `root` and `end` need no size. An edge without a size above 0 is a dependency without data.
 
 use std::collections::BTreeSet;
 
 use foldhash::{HashMap, HashSet};
 
 use super::{FILE_BYTES_MAX, Step, class_of};
-use crate::input::{Notes, SECONDS_MAX, ensure_room, number};
+use crate::input::{Meter, Notes, SECONDS_MAX, ensure_room, ensure_short, number};
 use crate::limits::{EDGES_MAX, NESTING_MAX};
 use crate::platform::UNIT_FLOPS;
 
@@ -54,17 +53,21 @@ struct Parser<'a, 'n> {
     nodes: Vec<(&'a str, Option<&'a str>)>,
     positions: HashMap<&'a str, usize>,
     edges: Vec<(usize, usize, Option<&'a str>)>,
+    meter: Meter,
     notes: &'n mut Notes,
 }
 
 pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Vec<Step>, String> {
-    let (nodes, positions, edges) = Default::default();
-    let mut parser = Parser { text, rest: text, token: Token::End, nodes, positions, edges, notes };
+    let (nodes, positions, edges, meter) = Default::default();
+    let mut parser =
+        Parser { text, rest: text, token: Token::End, nodes, positions, edges, meter, notes };
     parser.graph().map_err(|problem| {
         let read = &parser.text[..parser.text.len() - parser.rest.len()];
         format!("line {}: {problem}", 1 + read.matches('\n').count())
     })?;
-    ensure_room((parser.nodes.len() + parser.edges.len()) as u64 * ITEM_BYTES)?;
+    ensure_room(
+        (parser.nodes.len() + parser.edges.len()) as u64 * ITEM_BYTES + 2 * text.len() as u64,
+    )?;
     parser.into_steps()
 }
 
@@ -97,6 +100,8 @@ impl<'a> Parser<'a, '_> {
             }
             Some(_) => (Token::Sign(&rest[..1]), 1),
         };
+        ensure_short("a name", length)?;
+        self.meter.advance(length)?;
         (self.token, self.rest) = (token, &rest[length..]);
         Ok(())
     }
@@ -209,6 +214,7 @@ impl<'a> Parser<'a, '_> {
                 return Err(format!("more than {EDGES_MAX} edges"));
             }
             for &from in &pair[0] {
+                self.meter.advance(pair[1].len())?;
                 self.edges.extend(pair[1].iter().map(|&to| (from, to, size.or(defaults.edge))));
             }
         }
@@ -270,7 +276,7 @@ impl<'a> Parser<'a, '_> {
             };
             let bytes = bytes.map_err(|problem| format!("edge {place}: {problem}"))?.ceil() as u64;
             has_child[from] = true;
-            steps[to].parents.push(parent.to_owned());
+            steps[to].parents.push(from);
             if bytes > 0 && !with_data.insert((from, to)) {
                 self.notes
                     .count("of several edges between two nodes, the first carries the data", place);
@@ -280,13 +286,21 @@ impl<'a> Parser<'a, '_> {
                 steps[to].inputs.push(file);
             }
         }
+        // SimGrid adds edges to these nodes. Without work, they delay nothing.
         let [root, end] = ["root", "end"].map(|name| self.positions.get(name).copied());
-        for (at, &(name, _)) in self.nodes.iter().enumerate() {
-            if let Some(end) = end.filter(|&end| end != at && !has_child[at]) {
-                steps[end].parents.push(name.to_owned());
+        let [root, end] = [root, end].map(|node| node.filter(|&node| steps[node].work_s > 0.0));
+        for (at, step) in steps.iter().enumerate() {
+            if root.is_some_and(|root| root != at) && step.parents.is_empty() {
+                self.notes.count(
+                    "unlike in SimGrid, nodes without a parent do not wait for root",
+                    &step.id,
+                );
             }
-            if root.is_some_and(|root| root != at) && steps[at].parents.is_empty() {
-                steps[at].parents.push("root".to_owned());
+            if end.is_some_and(|end| end != at) && !has_child[at] {
+                self.notes.count(
+                    "unlike in SimGrid, end does not wait for nodes without a child",
+                    &step.id,
+                );
             }
         }
         Ok(steps)

@@ -1,16 +1,17 @@
 //! Workflows in WfFormat, DAX or DOT.
 //!
-//! A task depends on its parents and on the makers of its files. A parent that makes none of the
-//! task's files is a dependency without data.
+//! A task depends on its parents. A parent that makes none of the task's files is a dependency without
+//! data.
 
 mod dax;
 mod dot;
 mod order;
 mod wfformat;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
-use self::order::{Links, order};
+use self::order::{Dependencies, Links, order};
 use super::{Builder, Demand, ObjectId, Spec};
 use crate::config::{ConfigError, Section, Unit};
 use crate::input::{Format, Notes, SECONDS_MAX, read_text};
@@ -40,7 +41,8 @@ struct Step {
     work_s: f64,
     memory: Option<u64>,
     cores: Option<u32>,
-    parents: Vec<String>,
+    /// Positions of the declared parents.
+    parents: Vec<usize>,
     /// Files by name, with their sizes in bytes.
     inputs: Vec<(String, u64)>,
     outputs: Vec<(String, u64)>,
@@ -76,16 +78,16 @@ impl Workflow {
 
     fn parse_noting(text: &str, notes: &mut Notes) -> Result<Self, String> {
         let format = Format::of(text);
-        let steps = match format {
+        let (steps, dependencies) = match format {
             Format::WfCommons => wfformat::parse(text, notes)?,
-            Format::Dax => dax::parse(text, notes)?,
-            Format::Dot => dot::parse(text, notes)?,
+            Format::Dax => (dax::parse(text, notes)?, Dependencies::ByFiles),
+            Format::Dot => (dot::parse(text, notes)?, Dependencies::Declared),
             other => return Err(other.misplaced()),
         };
         if steps.is_empty() {
             return Err("the workflow has no task".to_owned());
         }
-        Ok(Self { steps: order(steps, notes)?, format, flops: None })
+        Ok(Self { steps: order(steps, dependencies, notes)?, format, flops: None })
     }
 
     /// Adapts the tasks to a platform on which a task has at most `cores_max` cores.
@@ -98,13 +100,15 @@ impl Workflow {
             self.flops = Some(flops);
         }
         let has_limits = platform.groups.iter().any(|group| group.memory < u64::MAX);
+        // A platform file may list thousands of equal hosts.
+        let sizes = BTreeSet::from_iter(platform.groups.iter().map(|it| (it.memory, it.cores)));
         for (step, _) in &mut self.steps {
             if has_limits && step.memory.is_none() {
                 notes.count("tasks whose memory is unknown fit on every host", &step.id);
             }
             let Some(cores) = step.cores.as_mut() else { continue };
-            let groups = platform.groups.iter().filter(|group| Some(group.memory) >= step.memory);
-            let most = groups.map(|group| group.cores.min(cores_max)).max().unwrap_or(1);
+            let fitting = sizes.range((step.memory.unwrap_or(0), 0)..);
+            let most = fitting.map(|(_, cores)| cores_max.min(*cores)).max().unwrap_or(1);
             if *cores > most {
                 let what = match cores_max {
                     1 => "the protocol gives each task one core, whatever its core count",

@@ -10,8 +10,11 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-use super::{FILE_BYTES_MAX, Step, class_of, whole_cores};
-use crate::input::Notes;
+use super::{Dependencies, FILE_BYTES_MAX, Step, class_of, whole_cores};
+use crate::input::{Notes, ensure_room, ensure_short, parse_json};
+
+/// Memory until the tasks are sorted, in bytes for each task and for each name in their lists.
+const BYTES: [usize; 2] = [600, 200];
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -45,10 +48,8 @@ struct Task {
     id: Option<String>,
     category: Option<String>,
     command: Option<Command>,
-    #[serde(default)]
-    parents: Vec<String>,
-    #[serde(default)]
-    children: Vec<String>,
+    parents: Option<Vec<String>>,
+    children: Option<Vec<String>>,
     #[serde(default)]
     files: Vec<File>,
     #[serde(default)]
@@ -80,10 +81,25 @@ struct File {
     size_in_bytes: Option<f64>,
 }
 
-pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Vec<Step>, String> {
-    let WorkflowFile { schema_version, workflow } =
-        serde_json::from_str(text).map_err(|e| e.to_string())?;
+impl Body {
+    /// Returns the memory that the conversion needs beside the letters of names, in bytes.
+    fn bytes(&self) -> usize {
+        let parts = || self.specification.iter().chain(&self.execution);
+        let tasks = self.tasks.iter().flatten().chain(parts().flat_map(|part| &part.tasks));
+        let of_task = |task: &Task| {
+            let relatives: usize = task.parents.iter().chain(&task.children).map(Vec::len).sum();
+            let files = task.files.len() + task.input_files.len() + task.output_files.len();
+            BYTES[0] + BYTES[1] * files + 2 * size_of::<usize>() * relatives
+        };
+        tasks.map(of_task).chain(parts().map(|part| BYTES[1] * part.files.len())).sum()
+    }
+}
+
+pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<(Vec<Step>, Dependencies), String> {
+    let WorkflowFile { schema_version, workflow } = parse_json(text.as_bytes())?;
+    ensure_room((workflow.bytes() + 2 * text.len()) as u64)?;
     let version = schema_version.to_string();
+    ensure_short("schemaVersion", version.len())?;
     let (mut steps, tasks) = match version.trim_matches('"') {
         minor @ ("1.0" | "1.1" | "1.2" | "1.3" | "1.4") => {
             let tasks = workflow.tasks.ok_or("workflow.tasks is missing")?;
@@ -104,28 +120,30 @@ pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Vec<Step>, String> 
         }
         _ => return Err(format!("schemaVersion {version} is unknown; supported: 1.0 to 1.6")),
     };
-    connect(&mut steps, &tasks, notes);
-    Ok(steps)
+    connect(&mut steps, &tasks, notes)?;
+    let declares = tasks.iter().any(|task| task.parents.is_some() || task.children.is_some());
+    Ok((steps, if declares { Dependencies::Declared } else { Dependencies::ByFiles }))
 }
 
 /// Sets the parents. Either end may declare a dependency, and old versions use names or ids.
-fn connect(steps: &mut [Step], tasks: &[Task], notes: &mut Notes) {
+fn connect(steps: &mut [Step], tasks: &[Task], notes: &mut Notes) -> Result<(), String> {
     let ids = tasks.iter().enumerate().filter_map(|(at, task)| Some((task.id.clone()?, at)));
     let used = steps.iter().enumerate().map(|(at, step)| (step.id.clone(), at));
     let positions: BTreeMap<String, usize> = ids.chain(used).collect();
     for (at, task) in tasks.iter().enumerate() {
-        for parent in &task.parents {
-            let id = positions.get(parent).map_or(parent, |&parent| &steps[parent].id).clone();
-            steps[at].parents.push(id);
+        for name in task.parents.iter().flatten() {
+            let unknown = || format!("task {:?} has the unknown parent {name:?}", steps[at].id);
+            let parent = *positions.get(name).ok_or_else(unknown)?;
+            steps[at].parents.push(parent);
         }
-        for child in &task.children {
-            let id = steps[at].id.clone();
+        for child in task.children.iter().flatten() {
             match positions.get(child) {
-                Some(&child) => steps[child].parents.push(id),
+                Some(&child) => steps[child].parents.push(at),
                 None => notes.count("children that are not in the file are skipped", child),
             }
         }
     }
+    Ok(())
 }
 
 fn old_steps(tasks: &[Task], notes: &mut Notes) -> Result<Vec<Step>, String> {
