@@ -64,6 +64,9 @@ const UNITS: [(&str, f64); 12] = [
     ("_days", 86_400.0),
 ];
 
+/// Numbers that spreadsheets store for the dates of 1995 to 2049.
+const SERIAL_DAYS: std::ops::Range<f64> = 34_700.0..54_789.0;
+
 /// Meaning of the columns of a table.
 #[derive(Clone, Copy, Default)]
 struct Layout {
@@ -141,6 +144,13 @@ pub(super) fn parse(text: &str, origin_s: Option<f64>, notes: &mut Notes) -> Res
         notes.add(format!("{}; origin sets another start", start_note(earliest_s)));
         earliest_s
     });
+    let starts = || rows().filter_map(|row| row.times[0][order]);
+    if starts().all(|time| SERIAL_DAYS.contains(&time)) && starts().any(|time| time.fract() != 0.0)
+    {
+        notes.add(
+            "the times count as seconds, but resemble a spreadsheet's days; format them as dates",
+        );
+    }
     let has_outages = rows().any(|row| row.is_outage);
     if !has_outages {
         notes.add(

@@ -45,6 +45,8 @@ fn dated_outages_count_from_the_first_or_from_the_origin() {
             assert_eq!(outages(&scenario), [[expected]], "{input}");
         }
     }
+    let serial = read("node,start,end\na,45365.39,45365.41", &OUTAGES).unwrap();
+    assert_warns(&serial, &["resemble a spreadsheet's days"]);
     let shown = read("node,start,end\na,01/02/2024,13/02/2024", &OUTAGES).unwrap();
     assert_eq!(outages(&shown), [[[0.0, 12.0 * 86_400.0]]]);
     assert_refused(
