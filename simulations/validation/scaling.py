@@ -1,8 +1,11 @@
 #!/usr/bin/env python3
-"""Prints how many times the CPU time of a simulation grows with ten times the tasks, for each policy and kind of graph.
+"""Prints how many times the CPU time of a simulation grows with ten times its size.
 
 Usage: simulations/validation/scaling.py MESH [TASKS [SETTING...]]
-TASKS is the size of the smaller graph (default: 5000). A SETTING is a KEY=VALUE of `mesh sim run --set`.
+       simulations/validation/scaling.py MESH protocol [HOSTS [SETTING...]]
+The first form has ten times the tasks, for each policy and kind of graph. TASKS is the size of the smaller graph
+(default: 5000). The second has ten times the hosts and the tasks in `protocol`, from HOSTS (default: 400), and exits
+with 1 if a factor exceeds 15. A SETTING is a KEY=VALUE of `mesh sim run --set`.
 """
 
 from __future__ import annotations
@@ -30,6 +33,25 @@ access = { bandwidth = "1 Gbit/s", latency = "1 ms" }
 WORK = "{ distribution = 'exponential', mean = '10 s' }"
 #: Other load on the machine only adds time, so the least of some runs counts.
 RUNS = 3
+#: Largest factor that `protocol` may have.
+FACTOR_MAX = 15
+MESH = """title = "scaling"
+seeds = 1
+fidelity = "protocol"
+[platform]
+control = "10 ms"
+[[platform.hosts]]
+name = "user"
+memory = 1
+[[platform.hosts]]
+name = "worker"
+[policy]
+name = "fifo"
+[workload]
+kind = "bag"
+work = "100 s"
+memory = "1 MB"
+"""
 
 
 def workloads(tasks: int) -> dict[str, str]:
@@ -43,6 +65,26 @@ def workloads(tasks: int) -> dict[str, str]:
         "deep fan": f"{fan}\nstages = {tasks // 20}\nwidth = 18",
         "make": f"kind = 'make'\nunits = {tasks}\nlibraries = 8\ncompile = {WORK}\narchive = 1\nlink = 2\n"
         "object = '100 kB'\nheaders = '1 MB'",
+    }
+
+
+def meshes(hosts: int) -> dict[str, list[str]]:
+    """Returns the settings of meshes with this many workers, by name."""
+
+    def rounds(count: int) -> list[str]:
+        return [f"platform.hosts.1.count={hosts}", f"workload.tasks={count * hosts}"]
+
+    up, down = (f"{{ distribution = 'exponential', mean = {mean} }}" for mean in (2000, 200))
+    # The user's cores check the results of the volunteers.
+    checkers = ["platform.hosts.0.memory=1 GB", f"platform.hosts.0.cores={max(1, hosts // 25)}"]
+    return {
+        "2 tasks per host, no speculation": [*rounds(2), "speculation=none"],
+        "10 tasks per host, no speculation": [*rounds(10), "speculation=none"],
+        "2 tasks per host": rounds(2),
+        "10 tasks per host": rounds(10),
+        "4 tasks per host, unequal": [*rounds(4), "workload.work={ distribution = 'lognormal', mean = 100, cv = 0.3 }"],
+        "4 tasks per host, churn": [*rounds(4), f"platform.hosts.1.churn={{ up = {up}, down = {down} }}"],
+        "4 tasks per host, volunteers": [*rounds(4), "platform.hosts.1.role=volunteer", *checkers],
     }
 
 
@@ -62,7 +104,19 @@ def cpu_seconds(mesh: str, scenario: str, settings: Sequence[str]) -> float:
     return min(times)
 
 
-def main(mesh: str, tasks: str = "5000", *settings: str) -> None:
+def scale_protocol(mesh: str, hosts: str = "400", *settings: str) -> None:
+    sizes = int(hosts), 10 * int(hosts)
+    print(f"| mesh | CPU seconds, {sizes[0]} hosts | {sizes[1]} hosts | factor |\n{'|---' * 4}|")
+    factors = []
+    for name in meshes(sizes[0]):
+        small, large = (cpu_seconds(mesh, MESH, [*meshes(size)[name], *settings]) for size in sizes)
+        factors.append(large / small)
+        print(f"| {name} | {small:.2f} | {large:.2f} | {large / small:.1f} |", flush=True)
+    if max(factors) > FACTOR_MAX:
+        sys.exit(f"a factor exceeds {FACTOR_MAX}")
+
+
+def scale_policies(mesh: str, tasks: str = "5000", *settings: str) -> None:
     small, large = workloads(int(tasks)), workloads(10 * int(tasks))
     print(f"| policy | {' | '.join(small)} |\n{'|---' * (len(small) + 1)}|")
     for policy in POLICIES:
@@ -77,4 +131,7 @@ def main(mesh: str, tasks: str = "5000", *settings: str) -> None:
 if __name__ == "__main__":
     if len(sys.argv) < 2 or sys.argv[1].startswith("-"):
         sys.exit(__doc__)
-    main(*sys.argv[1:])
+    if sys.argv[2:3] == ["protocol"]:
+        scale_protocol(sys.argv[1], *sys.argv[3:])
+    else:
+        scale_policies(*sys.argv[1:])

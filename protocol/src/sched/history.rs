@@ -80,6 +80,11 @@ impl Step {
         let key = Kind::typed_output(thunk).map_or(call, |path| program.with(path.as_str()));
         Self { kind, key, call }
     }
+
+    /// Returns the key under which a history remembers the step.
+    pub(crate) fn key(self) -> Kind {
+        self.key
+    }
 }
 
 /// Normal distribution of a logarithm.
@@ -140,6 +145,12 @@ impl Speed {
         (certain.copysign(self.0.mean) / CLASS_WIDTH).round() as i32
     }
 
+    /// Returns a number that sorts like the most likely speed.
+    pub(crate) fn order(self) -> i32 {
+        let magnitude = self.0.mean.abs().to_bits() as i32;
+        if self.0.mean < 0.0 { -magnitude } else { magnitude }
+    }
+
     /// Returns the estimate after a run of `work` whose time has the logarithm `observed`.
     fn after(self, work: Work, observed: f32) -> Self {
         let surprise = work.belief.mean - self.0.mean - observed;
@@ -161,6 +172,11 @@ impl Work {
     /// Returns the median run time on a machine.
     pub fn time_at(self, speed: Speed) -> Span {
         span_of(self.belief.mean - speed.0.mean)
+    }
+
+    /// Returns the one with the shorter median run time.
+    pub(crate) fn min(self, other: Self) -> Self {
+        if other.belief.mean < self.belief.mean { other } else { self }
     }
 
     /// Returns the run time on a machine that is exceeded once in forty runs.

@@ -18,6 +18,7 @@
 pub mod ahead;
 pub mod audit;
 pub mod burst;
+mod changes;
 pub mod claim;
 pub mod credit;
 pub mod custody;

@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use crate::limits;
 use crate::peer::PeerId;
+use crate::sched::changes::Changes;
 use crate::time::{Span, Time};
 
 /// Record of one peer.
@@ -89,22 +90,25 @@ pub enum Trust {
 /// Records of all peers, up to [`limits::SCORES_KEPT`]. The record without a peer id is that of
 /// this machine.
 #[derive(Debug, Default)]
-pub struct Reputations(BTreeMap<Option<PeerId>, PeerReputation>);
+pub struct Reputations {
+    all: BTreeMap<Option<PeerId>, PeerReputation>,
+    changes: Changes<Option<PeerId>>,
+}
 
 impl Reputations {
     /// Returns the record of a peer, if it has one.
     pub fn get(&self, peer: Option<PeerId>) -> Option<&PeerReputation> {
-        self.0.get(&peer)
+        self.all.get(&peer)
     }
 
     /// Returns all records.
     pub fn iter(&self) -> impl Iterator<Item = (&Option<PeerId>, &PeerReputation)> {
-        self.0.iter()
+        self.all.iter()
     }
 
     /// Returns the amount of work that a peer may get.
     pub fn trust(&self, now: Time, peer: Option<PeerId>) -> Trust {
-        match self.0.get(&peer) {
+        match self.all.get(&peer) {
             Some(reputation) if reputation.failures_in_a_row == 0 => Trust::Full,
             Some(reputation) if reputation.backoff_until > now => {
                 Trust::Nothing(reputation.backoff_until)
@@ -189,15 +193,22 @@ impl Reputations {
         self.entry(now, Some(peer)).backoff_until = Time::MAX;
     }
 
+    /// Returns the peers whose records have changed since the last call; `None` if any may have.
+    pub(crate) fn take_changes(&mut self) -> Option<Vec<Option<PeerId>>> {
+        self.changes.take()
+    }
+
     fn entry(&mut self, now: Time, peer: Option<PeerId>) -> &mut PeerReputation {
-        if self.0.len() >= limits::SCORES_KEPT && !self.0.contains_key(&peer) {
+        if self.all.len() >= limits::SCORES_KEPT && !self.all.contains_key(&peer) {
             let oldest =
-                self.0.iter().min_by_key(|(peer, reputation)| (reputation.updated, **peer));
+                self.all.iter().min_by_key(|(peer, reputation)| (reputation.updated, **peer));
             if let Some(oldest) = oldest.map(|(peer, _)| *peer) {
-                self.0.remove(&oldest);
+                self.all.remove(&oldest);
+                self.changes.insert(oldest);
             }
         }
-        let reputation = self.0.entry(peer).or_insert_with(|| PeerReputation::new(now));
+        self.changes.insert(peer);
+        let reputation = self.all.entry(peer).or_insert_with(|| PeerReputation::new(now));
         reputation.updated = now;
         reputation
     }

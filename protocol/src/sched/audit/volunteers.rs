@@ -25,6 +25,7 @@ use super::{Answer, AuditResult, Work};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::random::Random;
+use crate::sched::changes::Changes;
 use crate::sched::estimate::Kind;
 use crate::time::{Span, Time};
 use crate::wire::admission::Cohort;
@@ -169,6 +170,12 @@ pub struct Volunteers {
     random: Random,
     /// Number of each volunteer's ballots that wait for another run.
     waiting: BTreeMap<PeerId, u32>,
+    /// Sum of `waiting`.
+    waiting_len: usize,
+    /// Volunteers that a trial has found guilty, which each comparison looks for.
+    suspects: BTreeSet<PeerId>,
+    /// Volunteers whose standing or allowance has changed.
+    pub(crate) changes: Changes<PeerId>,
 }
 
 impl Default for Volunteers {
@@ -186,12 +193,16 @@ impl Volunteers {
             standing.demote();
         }
         let spot_permille = spot_permille.max(limits::SPOT_CHECKS_PERMILLE);
+        let suspects = saved.peers.iter().filter(|(_, it)| !it.suspected.is_empty());
         Self {
+            suspects: suspects.map(|(peer, _)| *peer).collect(),
             saved,
             version: 0,
             spot_permille,
             random: Random::new(seed),
             waiting: BTreeMap::new(),
+            waiting_len: 0,
+            changes: Changes::ALL,
         }
     }
 
@@ -235,6 +246,11 @@ impl Volunteers {
     /// Returns true if any volunteer is proven.
     pub(crate) fn has_proven(&self) -> bool {
         self.saved.peers.values().any(|it| it.is_proven)
+    }
+
+    /// Returns true if a volunteer may run any program.
+    pub(crate) fn is_blameless(&self, peer: PeerId) -> bool {
+        self.saved.peers.get(&peer).is_none_or(Standing::is_blameless)
     }
 
     /// Returns true if a volunteer is on trial, or convicted.
@@ -294,12 +310,17 @@ impl Volunteers {
     /// Records the last of a thunk's ballots, which waits from now on.
     pub(crate) fn cast(&mut self, ballot: &Ballot) {
         *self.waiting.entry(ballot.peer).or_default() += 1;
+        self.waiting_len += 1;
+        self.changes.insert(ballot.peer);
         let peers = &mut self.saved.peers;
         if peers.len() >= limits::SCORES_KEPT && !peers.contains_key(&ballot.peer) {
             // An evicted volunteer is new again. Strangers must not displace those that have earned trust.
             let least =
                 peers.iter().min_by_key(|(_, it)| (it.is_liar || it.is_disputed, it.agreed));
-            least.map(|(peer, _)| *peer).into_iter().for_each(|peer| drop(peers.remove(&peer)));
+            if let Some(peer) = least.map(|(peer, _)| *peer) {
+                peers.remove(&peer);
+                self.changes.insert(peer);
+            }
         }
         peers.entry(ballot.peer).or_insert_with(|| Standing::new(ballot.cohort));
     }
@@ -310,12 +331,14 @@ impl Volunteers {
             let all = self.waiting.remove(peer).unwrap_or_default();
             debug_assert!(all > 0, "a ballot is released twice");
             self.waiting.extend((all > 1).then(|| (*peer, all - 1)));
+            self.waiting_len -= usize::from(all > 0);
+            self.changes.insert(*peer);
         }
     }
 
     /// Returns the number of ballots that wait.
     pub(crate) fn waiting(&self) -> usize {
-        self.waiting.values().map(|it| *it as usize).sum()
+        self.waiting_len
     }
 
     /// Returns true if nothing but chance calls for a trusted run after these ballots.
@@ -361,10 +384,12 @@ impl Volunteers {
         }
         let count = breaches.entry(cohort).or_default();
         *count = count.saturating_add(1);
+        self.changes = Changes::ALL;
     }
 
     fn change(&mut self, peer: PeerId, change: impl FnOnce(&mut Standing)) {
         self.saved.peers.entry(peer).and_modify(change);
+        self.changes.insert(peer);
         self.version += 1;
     }
 
@@ -424,6 +449,8 @@ impl Volunteers {
                 if let Some(cohort) = believed.map(|it| it.cohort) {
                     self.record_breach(cohort);
                 }
+                self.suspects.retain(|it| self.saved.peers.contains_key(it));
+                self.suspects.insert(peer);
                 self.change(peer, |it| {
                     it.demote();
                     if work.is_portable {
@@ -447,9 +474,10 @@ impl Volunteers {
         if !self.saved.kinds.get(&kind).is_some_and(|it| it.confirmed > 0 && !it.varies()) {
             return Vec::new();
         }
-        let suspects =
-            self.saved.peers.iter().filter(|(_, it)| !it.is_liar && it.suspected.contains(&kind));
-        let liars: Vec<PeerId> = suspects.map(|(peer, _)| *peer).collect();
+        let is_guilty = |it: &Standing| !it.is_liar && it.suspected.contains(&kind);
+        let suspects = self.suspects.iter().copied();
+        let liars =
+            Vec::from_iter(suspects.filter(|it| self.saved.peers.get(it).is_some_and(is_guilty)));
         liars.iter().for_each(|peer| self.change(*peer, |it| it.is_liar = true));
         liars
     }
@@ -458,6 +486,7 @@ impl Volunteers {
     /// ticket, they are strangers to it.
     pub(crate) fn exclude(&mut self, peer: PeerId) {
         let Some(excluded) = self.saved.peers.remove(&peer) else { return };
+        self.changes.insert(peer);
         if excluded.is_proven {
             self.record_breach(excluded.cohort);
         }
@@ -483,6 +512,7 @@ impl Volunteers {
     /// nothing.
     pub(crate) fn adopt(&mut self, testimony: &Testimony) {
         let before = self.testimony();
+        self.changes = Changes::ALL;
         let Standings { peers, kinds, breaches, .. } = &mut self.saved;
         for (peer, &(cohort, agreed)) in &testimony.proven {
             if peers.len() >= limits::SCORES_KEPT && !peers.contains_key(peer) {

@@ -9,6 +9,7 @@ use super::claimant::{Claimant, ClaimantId};
 use super::line::Line;
 use crate::limits;
 use crate::peer::{PeerId, StreamId};
+use crate::sched::changes::Changes;
 use crate::sched::history::Speed;
 use crate::time::Time;
 
@@ -21,6 +22,10 @@ pub(super) struct Claimants {
     by_speed: BTreeSet<(i32, ClaimantId)>,
     /// Claimants that may have free cores. All that do are included.
     with_free: BTreeSet<ClaimantId>,
+    /// Those of them that have changed since the last [`Claimants::update_free`].
+    unchecked: Changes<ClaimantId>,
+    /// Claimants whose [openings](super::openings) may have changed.
+    pub(super) stale: Changes<ClaimantId>,
     /// Claimants that may have changed since the last [`Claimants::take_changed`].
     changed: BTreeSet<ClaimantId>,
     /// Time of the next check of each claimant. It is never after the claimant's deadline, because
@@ -43,6 +48,8 @@ impl Claimants {
             by_peer: BTreeMap::new(),
             by_speed,
             with_free,
+            unchecked: Changes::ALL,
+            stale: Changes::ALL,
             changed,
             due: BTreeSet::new(),
             relayed: BTreeSet::new(),
@@ -72,10 +79,29 @@ impl Claimants {
 
     /// Returns a claimant for modification, and marks it as changed.
     pub(super) fn get_mut(&mut self, id: &ClaimantId) -> Option<&mut Claimant> {
-        let claimant = self.all.get_mut(id)?;
-        self.with_free.insert(*id);
-        self.changed.insert(*id);
-        Some(claimant)
+        if self.all.contains_key(id) {
+            self.mark_changed(*id);
+        }
+        self.all.get_mut(id)
+    }
+
+    fn mark_changed(&mut self, id: ClaimantId) {
+        self.with_free.insert(id);
+        self.changed.insert(id);
+        self.unchecked.insert(id);
+        self.stale.insert(id);
+    }
+
+    /// Marks the openings of some machines as stale, or those of all.
+    pub(super) fn invalidate_peers(
+        &mut self,
+        machines: Option<impl IntoIterator<Item = Option<PeerId>>>,
+    ) {
+        let id = |machine: Option<PeerId>| match machine {
+            Some(peer) => self.by_peer.get(&peer).copied(),
+            None => Some(ClaimantId::Own),
+        };
+        self.stale.merge(machines.map(|machines| machines.into_iter().filter_map(id)));
     }
 
     /// Sets the speed of a machine, if it is a claimant.
@@ -86,6 +112,7 @@ impl Claimants {
         let Some(claimant) = self.all.get_mut(&id) else { return };
         self.by_speed.remove(&(std::mem::replace(&mut claimant.speed, speed).class(), id));
         self.by_speed.insert((speed.class(), id));
+        self.stale.insert(id);
     }
 
     /// Returns the claimants that are certainly faster, the fastest first.
@@ -139,8 +166,7 @@ impl Claimants {
         }
         self.by_speed.insert((claimant.speed.class(), id));
         self.all.insert(id, claimant);
-        self.with_free.insert(id);
-        self.changed.insert(id);
+        self.mark_changed(id);
     }
 
     pub(super) fn remove(&mut self, id: ClaimantId) {
@@ -151,12 +177,23 @@ impl Claimants {
         }
         self.with_free.remove(&id);
         self.changed.remove(&id);
+        self.stale.insert(id);
     }
 
     /// Removes claimants without free cores from the index.
     pub(super) fn update_free(&mut self) {
-        let Self { all, with_free, .. } = self;
-        with_free.retain(|id| all.get(id).is_some_and(Claimant::has_free_cores));
+        let unchecked = self.unchecked.take();
+        for id in unchecked.unwrap_or_else(|| self.with_free.iter().copied().collect()) {
+            if self.all.get(&id).is_some_and(|it| !it.has_free_cores()) {
+                self.with_free.remove(&id);
+                self.stale.insert(id);
+            }
+        }
+    }
+
+    /// Returns a claimant if it is among those of [`Claimants::with_free_cores`].
+    pub(super) fn get_with_free_cores(&self, id: ClaimantId) -> Option<&Claimant> {
+        self.all.get(self.with_free.get(&id)?)
     }
 
     /// Returns the claimants that had free cores at the last [`Claimants::update_free`], and those

@@ -8,12 +8,15 @@
 //! | probe | the run is late, and may be stuck or just long | the copy, unless it ends first. It has a limited time |
 
 use super::Effect;
-use super::claimant::{Claimant, ClaimantId};
+use super::claimant::Claimant;
 use super::finish_time::is_clearly_sooner;
 use super::schedule::Schedule;
+use super::summaries::Summary;
 use super::task::ActiveLease;
 use super::timers::Timer;
+use super::wanted::Wanted;
 use crate::limits;
+use crate::sched::history::{Speed, Work};
 use crate::time::{Span, Time};
 use crate::wire::claim::LeaseId;
 
@@ -52,11 +55,46 @@ pub(super) struct Budget {
     pub(super) spent: Span,
 }
 
+/// Returns the time that a probe needs, if its thunk usually takes this long.
+fn probe_time(usual: Span) -> Span {
+    PROBE_MIN.max(usual + usual / 4)
+}
+
+/// Lower bound of the allowance that a copy of any of some leases needs.
+#[derive(Clone, Copy)]
+pub(super) enum Price {
+    Free,
+    /// A probe of this work, which may be unknown.
+    Probe(Option<Work>),
+}
+
+impl Price {
+    pub(super) fn on(self, speed: Speed) -> Span {
+        match self {
+            Self::Free => Span::ZERO,
+            Self::Probe(work) => probe_time(work.map_or(Span::ZERO, |work| work.time_at(speed))),
+        }
+    }
+}
+
 impl Schedule {
+    /// Returns the price of the cheapest copy of some late leases.
+    pub(super) fn least_price(&self, late: &Wanted) -> Price {
+        let mut least: Option<Option<Work>> = None;
+        for granted in late.leases().filter_map(|lease| self.table.lease(lease)) {
+            if granted.needs_relief() {
+                return Price::Free;
+            }
+            let work = self.table.task(granted.run).and_then(|task| self.work_of(task));
+            least = Some(least.map_or(work, |least| Some(least?.min(work?))));
+        }
+        Price::Probe(least.flatten())
+    }
+
     /// Returns the run time that further copies may waste.
     pub(super) fn allowance(&self, now: Time) -> Span {
         let Budget { mut work, mut spent } = self.table.budget();
-        for granted in self.table.leases().values() {
+        for granted in self.summaries.iter() {
             match granted.purpose {
                 None => work += now - granted.started.unwrap_or(now),
                 Some(Purpose::Probe(limit)) => spent += limit,
@@ -75,7 +113,7 @@ impl Schedule {
     ) -> Option<Purpose> {
         let task = self.table.task(granted.run)?;
         let usual = self.work_of(task).map_or(Span::ZERO, |work| self.time_on(task, work, to));
-        let needed = PROBE_MIN.max(usual + usual / 4);
+        let needed = probe_time(usual);
         let wanted = needed.max(usual.saturating_mul(2)).max(share);
         (needed <= allowance).then_some(Purpose::Probe(wanted.min(allowance)))
     }
@@ -99,21 +137,20 @@ impl Schedule {
 
     /// Returns true if a worker that may be slow has had a run for as long as this machine would have needed, and this
     /// machine has had a free slot from `idle_since` on. Without a copy, the run may end later than without the worker.
-    pub(super) fn may_lag(&self, now: Time, granted: &ActiveLease, idle_since: Time) -> bool {
-        let lags = || {
-            let (holder, own) =
-                self.table.claimant(granted.claimant).zip(self.table.claimant(ClaimantId::Own))?;
-            let (task, started) = (self.table.task(granted.run)?, granted.started?);
-            let here = self.work_of(task).map_or(Span::ZERO, |work| work.time_at(own.speed));
-            let patience = OWN_PATIENCE + (now - started) / 10;
-            Some(
-                holder.speed.may_trail(own.speed)
-                    && now - started >= here.max(limits::LATE_RUN_TIME_MIN)
-                    && idle_since + patience <= now
-                    && task.next_probe <= now,
-            )
-        };
-        lags().unwrap_or(false)
+    pub(super) fn may_lag(
+        &self,
+        now: Time,
+        granted: &Summary,
+        own: Speed,
+        idle_since: Time,
+    ) -> bool {
+        let Some((holder, started)) = granted.holder.zip(granted.started) else { return false };
+        let here = || self.work(granted).map_or(Span::ZERO, |work| work.time_at(own));
+        let patience = OWN_PATIENCE + (now - started) / 10;
+        holder.speed.may_trail(own)
+            && idle_since + patience <= now
+            && granted.next_probe <= now
+            && now - started >= here().max(limits::LATE_RUN_TIME_MIN)
     }
 
     /// Records the purpose of a copy that was just granted.

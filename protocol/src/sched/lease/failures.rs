@@ -168,7 +168,7 @@ impl Leases {
             self.schedule.record.reputations_mut().record_failure(now, peer);
         }
         self.schedule.resumption.forget_orphans(claimant_id);
-        self.schedule.table.claimants_mut().remove(claimant_id);
+        self.schedule.table.remove_claimant(claimant_id);
     }
 
     pub(super) fn evict(

@@ -1,11 +1,11 @@
 //! Grants the leases of queued thunks.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
 
 use super::Effect;
 use super::claimant::ClaimantId;
 use super::idle_slots::CHECK_INTERVAL;
+use super::openings::Round;
 use super::ready_queues::QueuePosition;
 use super::schedule::{FillTarget, Schedule};
 use super::table::LeaseTable;
@@ -104,30 +104,33 @@ impl Granter {
         let must_wait = !schedule.table.queues().is_empty()
             && schedule.preference.must_wait(now, schedule.table.claimants());
         self.preference_deadline = schedule.preference.deadline().filter(|_| must_wait);
-        let targets: &[FillTarget] = if must_wait || self.is_directed {
-            &[]
-        } else {
-            &[FillTarget::Slots, FillTarget::Queues, FillTarget::Reserves]
-        };
+        let targets: &[FillTarget] =
+            if must_wait || self.is_directed { &[] } else { &FillTarget::ALL };
         let has_withheld = Cell::new(false);
         self.next_plan = None;
         for target in targets.iter().copied() {
             if target == FillTarget::Reserves && !schedule.needs_reserves(now) {
                 break;
             }
-            let mut passed = BTreeSet::new();
-            while !schedule.table.queues().is_empty() {
-                let Some(claimant_id) = schedule.next_claimant(now, target, &passed) else { break };
+            let mut round = Round::default();
+            while schedule.table.queues().len() > schedule.resumption.absences() {
+                let Some(claimant_id) = schedule.next_claimant(now, target, &mut round) else {
+                    break;
+                };
                 match self.choose_thunk(schedule, now, claimant_id, target, &has_withheld) {
                     Some(run) => schedule.grant(now, run, claimant_id, effects),
                     None => {
-                        passed.insert(claimant_id);
+                        round.passed.insert(claimant_id);
                     }
                 }
             }
         }
-        let probation =
-            (!targets.is_empty()).then(|| schedule.grant_probation(now, effects)).flatten();
+        if self.is_directed {
+            schedule.grant_doubted(now, effects);
+        }
+        let probation = (!must_wait)
+            .then(|| schedule.grant_probation(now, self.is_directed, effects))
+            .flatten();
         schedule.table.notify_idle(now, effects);
         schedule.table.claimants_mut().update_deadlines();
         self.next_grant =

@@ -1,19 +1,21 @@
 //! Uses slots that are idle although no thunk is ready.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 use super::claimant::ClaimantId;
-use super::copies::Purpose;
+use super::copies::{Price, Purpose};
+use super::openings::Round;
 use super::schedule::{FillTarget, Schedule};
 use super::stragglers::LateRuns;
 use super::table::LeaseTable;
-use super::task::{ActiveLease, Task};
+use super::task::ActiveLease;
+use super::wanted::Wanted;
 use super::{Effect, LeaseCounters, LeaseEvent};
 use crate::limits;
 use crate::sched::force::RunId;
-use crate::sched::speculation::Speculation;
+use crate::sched::speculation::{Overview, Speculation};
 use crate::time::{Span, Time};
-use crate::wire::claim::LeaseId;
 use crate::wire::offer::ResourceClass;
 
 /// Interval of the checks for late and stuck leases while slots are idle.
@@ -150,71 +152,31 @@ impl IdleSlots {
     fn fill(&mut self, schedule: &mut Schedule, now: Time, effects: &mut Vec<Effect>) {
         schedule.table.claimants_mut().update_free();
         self.take_over_transfers(schedule, now, effects);
+        schedule.summarise(now);
         let is_budgeted = self.speculation.follows_progress();
         let mut allowance = if is_budgeted { schedule.allowance(now) } else { Span::MAX };
-        if is_budgeted && LateRuns::new(schedule, &*self.speculation).may_overtake() {
+        if is_budgeted && LateRuns::new(schedule, &*self.speculation).may_overtake {
             self.overtake(schedule, now, &mut allowance, effects);
+            schedule.summarise(now);
         }
         let runs = LateRuns::new(schedule, &*self.speculation);
         let all = runs.overview(now, self.batch_thunks);
-        let mut late = runs.late_leases(now, &all);
-        let mut stuck = runs.stuck_leases(now, is_budgeted && !late.is_empty());
-        let mut copies = self.speculation.copies_max(&all).saturating_sub(all.copies);
-        let (mut passed, share) = (BTreeSet::new(), allowance / (late.len() as u64 + 1));
-        while !(stuck.is_empty() && late.is_empty()) {
-            let Some(claimant_id) = next_idle(schedule, now, &mut passed) else { break };
-            let gains = |schedule: &Schedule, granted: &ActiveLease| {
-                let to = schedule.table.claimant(claimant_id)?;
-                (!schedule.is_worth_waiting(now, granted, to)).then_some(())
-            };
-            while let Some((run, ())) =
-                pop_first_with(schedule, now, &mut stuck, claimant_id, gains)
-            {
-                self.relocate(schedule, now, run, claimant_id, effects);
-            }
-            let speed = schedule.record.speed_permille(
-                schedule.table.claimant(claimant_id).and_then(|claimant| claimant.peer),
-            );
-            let takes = self.speculation.takes(speed, &all);
-            while takes
-                && copies > 0
-                && let Some((run, purpose)) =
-                    pop_first_with(schedule, now, &mut late, claimant_id, |schedule, granted| {
-                        match is_budgeted {
-                            true => {
-                                purpose_of(schedule, now, granted, claimant_id, (allowance, share))
-                                    .map(Some)
-                            }
-                            false => Some(None),
-                        }
-                    })
-            {
-                copies -= 1;
-                allowance = allowance - purpose.map_or(Span::ZERO, Purpose::cost);
-                self.speculate(schedule, now, (run, purpose), claimant_id, effects);
-            }
-        }
-        // All idle claimants have had their probes of these runs, and get another turn.
-        for lease in late.iter().filter(|_| !passed.is_empty()) {
-            let run = schedule.table.lease(*lease).map(|granted| granted.run);
-            if let Some(task) = run.and_then(|run| schedule.table.task_mut(run)) {
-                task.probed.clear();
-            }
-        }
+        let late = runs.late_leases(now, &all);
+        let stuck = runs.stuck_leases(now, is_budgeted && !late.is_empty());
+        let [late, stuck] = self.relieve(schedule, now, [late, stuck], (&all, allowance), effects);
+        schedule.summarise(now);
+        schedule.check_summaries();
         // Late leases without a slot are offered to other members.
-        let late = if copies > 0 { late } else { VecDeque::new() };
-        let left: BTreeSet<LeaseId> = late.into_iter().chain(stuck).collect();
-        let mut overdue = BTreeMap::new();
-        for task in left.iter().filter_map(|lease| schedule.table.newest_copy_of(*lease)) {
-            *overdue.entry(task.class).or_insert(0) += 1;
+        self.overdue.clear();
+        let left = schedule.summaries.of(late.leases().chain(stuck.leases()));
+        for granted in left.filter(|granted| granted.is_newest) {
+            *self.overdue.entry(granted.class).or_insert(0) += 1;
         }
-        self.overdue = overdue;
         let runs = LateRuns::new(schedule, &*self.speculation);
         // The newest leases are the likeliest to change, and one that does decides.
         let mut spans = schedule
-            .table
-            .leases()
-            .values()
+            .summaries
+            .iter()
             .rev()
             .map(|granted| runs.steady_for(now, granted, self.is_quiet));
         let steady = spans
@@ -223,6 +185,68 @@ impl IdleSlots {
             now + steady.filter(|_| !schedule.table.leases().is_empty()).unwrap_or_default();
         let until = schedule.next_room(now).map_or(steady, |room| room.min(steady));
         self.steady = Some((schedule.table.version(), until));
+    }
+
+    /// Gives stuck leases, and copies of late ones, to the idle claimants in turn. Returns those that still want a slot.
+    fn relieve(
+        &mut self,
+        schedule: &mut Schedule,
+        now: Time,
+        [mut late, mut stuck]: [Wanted; 2],
+        (all, mut allowance): (&Overview, Span),
+        effects: &mut Vec<Effect>,
+    ) -> [Wanted; 2] {
+        let is_budgeted = self.speculation.follows_progress();
+        let mut copies = self.speculation.copies_max(all).saturating_sub(all.copies);
+        let (mut round, share) = (Round::default(), allowance / (late.len() as u64 + 1));
+        // With the number of late leases for which it was computed.
+        let mut price = (usize::MAX, Price::Free);
+        while !(stuck.is_empty() && late.is_empty()) {
+            let Some(id) = next_idle(schedule, now, &mut round) else { break };
+            while let Some((run, ())) = stuck.pop_with(schedule, now, id, |granted| {
+                (!schedule.is_worth_waiting(now, granted, schedule.table.claimant(id)?))
+                    .then_some(())
+            }) {
+                self.relocate(schedule, now, run, id, effects);
+            }
+            if schedule.free_cores(now, id, FillTarget::Slots).is_none() {
+                continue;
+            }
+            if is_budgeted && price.0 != late.len() {
+                price = (late.len(), schedule.least_price(&late));
+            }
+            let Some(to) = schedule.table.claimant(id) else { continue };
+            let takes = self.speculation.takes(schedule.record.speed_permille(to.peer), all)
+                && price.1.on(to.speed) <= allowance;
+            while takes
+                && copies > 0
+                && let Some((run, purpose)) =
+                    late.pop_with(schedule, now, id, |granted| match is_budgeted {
+                        true => {
+                            purpose_of(schedule, now, granted, id, (allowance, share)).map(Some)
+                        }
+                        false => Some(None),
+                    })
+            {
+                copies -= 1;
+                allowance = allowance - purpose.map_or(Span::ZERO, Purpose::cost);
+                self.speculate(schedule, now, (run, purpose), id, effects);
+            }
+            // Thousands may be idle while the budget is spent.
+            let is_affordable = |speed| copies > 0 && price.1.on(speed) <= allowance;
+            if stuck.is_empty() && !schedule.fastest_idle(now).is_some_and(is_affordable) {
+                break;
+            }
+        }
+        // All idle claimants have had their probes of these runs, and get another turn.
+        if !round.passed.is_empty() && schedule.summaries.iter().any(|it| it.is_probed) {
+            let probed = schedule.summaries.of(late.leases()).filter(|it| it.is_probed);
+            let probed = probed.filter(|it| schedule.table.lease(it.lease).is_some());
+            for run in Vec::from_iter(probed.map(|it| it.run)) {
+                schedule.table.task_mut(run).into_iter().for_each(|task| task.probed.clear());
+            }
+        }
+        [if copies > 0 { late } else { Wanted::default() }, stuck]
     }
 
     /// Copies the runs that idle slots would finish sooner, those that gain most first.
@@ -235,38 +259,39 @@ impl IdleSlots {
     ) {
         let is_own_idle = schedule.free_cores(now, ClaimantId::Own, FillTarget::Slots).is_some();
         self.own_idle_since = is_own_idle.then(|| self.own_idle_since.unwrap_or(now));
-        let mut passed = BTreeSet::new();
-        while passed.len() < OVERTAKERS_MAX
-            && let Some(id) = next_idle(schedule, now, &mut passed)
+        let mut round = Round::default();
+        while round.passed.len() < OVERTAKERS_MAX
+            && let Some(id) = next_idle(schedule, now, &mut round)
         {
+            schedule.summarise(now);
             let Some(to) = schedule.table.claimant(id).filter(|it| it.cohort.is_none()) else {
                 continue;
             };
+            if !schedule.summaries.iter().any(|it| it.class.fits(&to.capabilities)) {
+                continue;
+            }
             let idle_since = self.own_idle_since.filter(|_| id == ClaimantId::Own);
-            let candidates = schedule.table.leases().iter().filter_map(|(lease, granted)| {
-                let holder = schedule.table.claimant(granted.claimant)?;
-                let is_bound =
-                    granted.pending.is_some() || schedule.preference.includes(holder.peer);
-                if is_bound || granted.claimant == id || !schedule.table.is_single(granted) {
+            let mut leases = Wanted::sorted(schedule.summaries.iter().filter_map(|granted| {
+                let holder = granted.holder.filter(|_| granted.started.is_some())?;
+                let is_bound = granted.is_pending || holder.is_preferred;
+                if is_bound || granted.claimant == id || granted.copies > 1 {
                     return None;
                 }
-                let lags = || idle_since.is_some_and(|since| schedule.may_lag(now, granted, since));
-                let gain = schedule.overtaking(now, granted, to).map(|(gain, _)| gain);
-                Some((gain.or_else(|| lags().then_some(Span::ZERO))?, *lease))
-            });
-            let mut candidates = Vec::from_iter(candidates);
-            candidates.sort_by_key(|(gain, lease)| (std::cmp::Reverse(*gain), *lease));
-            let share = *allowance / (candidates.len() as u64 + 1);
-            let mut leases = VecDeque::from_iter(candidates.into_iter().map(|(_, lease)| lease));
-            while let Some((run, purpose)) =
-                pop_first_with(schedule, now, &mut leases, id, |schedule, granted| {
-                    let to = schedule.table.claimant(id)?;
-                    match schedule.overtaking(now, granted, to) {
-                        Some((_, purpose)) => (purpose.cost() <= *allowance).then_some(purpose),
-                        None => schedule.probe(granted, to, (*allowance, share)),
-                    }
-                })
-            {
+                let gain = || schedule.overtaking(now, schedule.table.lease(granted.lease)?, to);
+                let gain =
+                    to.speed.exceeds(holder.speed).then(gain).flatten().map(|(gain, _)| gain);
+                let lags = |since| schedule.may_lag(now, granted, to.speed, since);
+                let gain = gain.or_else(|| idle_since.is_some_and(lags).then_some(Span::ZERO))?;
+                Some(((Reverse(gain), granted.lease), granted))
+            }));
+            let share = *allowance / (leases.len() as u64 + 1);
+            while let Some((run, purpose)) = leases.pop_with(schedule, now, id, |granted| {
+                let to = schedule.table.claimant(id)?;
+                match schedule.overtaking(now, granted, to) {
+                    Some((_, purpose)) => (purpose.cost() <= *allowance).then_some(purpose),
+                    None => schedule.probe(granted, to, (*allowance, share)),
+                }
+            }) {
                 *allowance = *allowance - purpose.cost();
                 self.speculate(schedule, now, (run, Some(purpose)), id, effects);
             }
@@ -284,11 +309,12 @@ impl IdleSlots {
         if schedule.table.claimant(ClaimantId::Own).is_none_or(|own| own.window.slots == 0) {
             return;
         }
+        schedule.summarise(now);
         let [mut fetching, mut returning] = schedule.leases_in_transfer(now);
-        while let Some(run) = pop_first_for(schedule, now, &mut fetching, ClaimantId::Own) {
+        while let Some(run) = fetching.pop_for(schedule, now, ClaimantId::Own) {
             self.relocate(schedule, now, run, ClaimantId::Own, effects);
         }
-        while let Some(run) = pop_first_for(schedule, now, &mut returning, ClaimantId::Own) {
+        while let Some(run) = returning.pop_for(schedule, now, ClaimantId::Own) {
             self.speculate(schedule, now, (run, None), ClaimantId::Own, effects);
         }
         self.in_transfer = u32::try_from(fetching.len() + returning.len()).unwrap_or(u32::MAX);
@@ -330,17 +356,13 @@ impl IdleSlots {
 }
 
 /// Returns the next claimant with a slot for moves and copies, and adds it to those that have had their turn.
-fn next_idle(
-    schedule: &Schedule,
-    now: Time,
-    passed: &mut BTreeSet<ClaimantId>,
-) -> Option<ClaimantId> {
+fn next_idle(schedule: &mut Schedule, now: Time, round: &mut Round) -> Option<ClaimantId> {
     // The slots of workers belong to the ready thunks of any session.
     let next = match schedule.table.queues().is_empty() {
-        true => schedule.next_claimant(now, FillTarget::Slots, passed),
-        false => passed.is_empty().then_some(ClaimantId::Own),
+        true => schedule.next_claimant(now, FillTarget::Slots, round),
+        false => round.passed.is_empty().then_some(ClaimantId::Own),
     };
-    passed.extend(next);
+    round.passed.extend(next);
     next
 }
 
@@ -352,41 +374,11 @@ fn purpose_of(
     to: ClaimantId,
     allowance: (Span, Span),
 ) -> Option<Purpose> {
-    if granted.starved_since.is_some() || granted.started.is_none() {
+    if granted.needs_relief() {
         return (schedule.table.claimant(to)?.relieves_from <= now).then_some(Purpose::Relief);
     }
     schedule.table.task(granted.run).filter(|task| !task.probed.contains(&to))?;
     schedule.probe(granted, schedule.table.claimant(to)?, allowance)
-}
-
-/// Removes the first of these leases that a claimant may copy, and returns its run.
-fn pop_first_for(
-    schedule: &Schedule,
-    now: Time,
-    leases: &mut VecDeque<LeaseId>,
-    to: ClaimantId,
-) -> Option<RunId> {
-    pop_first_with(schedule, now, leases, to, |_, _| Some(())).map(|(run, ())| run)
-}
-
-/// Like [`pop_first_for`], for the leases for which `reason` has a value.
-fn pop_first_with<T>(
-    schedule: &Schedule,
-    now: Time,
-    leases: &mut VecDeque<LeaseId>,
-    to: ClaimantId,
-    reason: impl Fn(&Schedule, &ActiveLease) -> Option<T>,
-) -> Option<(RunId, T)> {
-    let table = &schedule.table;
-    let is_theirs = |lease: &LeaseId| table.lease(*lease).is_some_and(|held| held.claimant == to);
-    let can_copy =
-        |task: &Task| !task.leases.iter().any(is_theirs) && schedule.can_start(now, task.run, to);
-    let (first, found) = leases.iter().enumerate().find_map(|(at, lease)| {
-        let run = table.newest_copy_of(*lease).filter(|task| can_copy(task))?.run;
-        Some((at, (run, reason(schedule, table.lease(*lease)?)?)))
-    })?;
-    leases.remove(first);
-    Some(found)
 }
 
 /// Returns the first of the periodic checks from `check` on that is not before `from`.

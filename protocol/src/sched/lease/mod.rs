@@ -3,7 +3,7 @@
 //! Goals: every run that the force machine starts ends with exactly one result, whatever happens to
 //! workers; late, duplicate and foreign receipts change nothing; a worker gets no more than its
 //! window, and one that fails, vanishes or is slow does not delay the build; the cost of a lease
-//! does not grow with the number of ready thunks. Non-goal: checking that a
+//! does not grow with the number of ready thunks or of claimants. Non-goal: checking that a
 //! trusted member's reduction is true. Those of volunteers go through [`Verification`].
 //!
 //! One thunk:
@@ -36,10 +36,12 @@
 //! | `TrackRecord` | remembers reputations, run times and failures |
 //! | `Resumption` | lets long runs wait for their lost workers, and adopts the jobs that have continued |
 //! | `Schedule` | combines these five into the conditions of a lease |
+//! | `Openings`, `Census`, `Summaries` | index claimants and leases, so that an event visits only those that it changes |
 //! | `Granter` | fills free slots with queued thunks |
 //! | `IdleSlots` | fills the remaining slots with moves and second copies |
 
 mod ballots;
+mod census;
 mod claimant;
 mod claimants;
 mod confirmation;
@@ -49,6 +51,7 @@ mod finish_time;
 mod grant;
 mod idle_slots;
 mod line;
+mod openings;
 mod outputs;
 mod own_slots;
 mod places;
@@ -64,6 +67,7 @@ mod simulated;
 mod stages;
 mod starvation;
 mod stragglers;
+mod summaries;
 mod table;
 mod task;
 #[cfg(test)]
@@ -72,6 +76,7 @@ mod timers;
 mod track_record;
 mod transfer_time;
 mod verification;
+mod wanted;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -95,6 +100,7 @@ use crate::limits;
 use crate::name::{ThunkName, ValueName};
 use crate::peer::{PeerId, StreamId};
 use crate::sched::audit::{AuditResult, Volunteers, Work};
+use crate::sched::changes::Changes;
 use crate::sched::force::{Failure, RunId};
 use crate::sched::history::History;
 use crate::sched::level::Level;
@@ -411,7 +417,10 @@ impl Leases {
             }
             Input::Place(run, peer) => self.schedule.place(now, run, peer, effects),
             Input::Stop(run) => self.schedule.stop(now, run, effects),
-            Input::Prefer(peers) => preference.set(peers),
+            Input::Prefer(peers) => {
+                preference.set(peers);
+                table.claimants_mut().stale = Changes::ALL;
+            }
 
             Input::OwnSlots(slots) => table.own_mut().set_limit(slots),
             Input::SessionSlots(session, slots) => table.own_mut().set_slots(session, slots),
@@ -434,6 +443,7 @@ impl Leases {
             Input::History(history) => {
                 table.claimants_mut().set_speed(None, history.speed(None));
                 self.schedule.record.set_history(*history);
+                self.schedule.summaries.learnt = Changes::ALL;
             }
             Input::Others(others) => self.members = others.into(),
             Input::Members(members) => self.members = members,
@@ -539,6 +549,7 @@ impl Leases {
         self.resume_deferred(now, effects);
         self.granter.assign(&mut self.schedule, now, effects);
         self.idle.plan_check(&self.schedule.table, now);
+        self.schedule.check_openings(now);
     }
 
     fn on_ready(&mut self, now: Time, mut task: Task, effects: &mut Vec<Effect>) {

@@ -5,119 +5,115 @@
 //! therefore get only the last thunks of a queue, after all others were served, and only as many as the checkers can
 //! repeat at once. If nobody else works for a build, they are served like all claimants.
 
-use std::collections::BTreeMap;
-
 use super::Effect;
 use super::claimant::{Claimant, ClaimantId};
 use super::schedule::{FillTarget, Schedule};
-use crate::peer::PeerId;
 use crate::time::Time;
-use crate::wire::admission::Cohort;
 
-/// The slots of the claimants, by their part in the probation.
-#[derive(Default)]
-struct Census {
-    trusted: u32,
-    proven: BTreeMap<Cohort, u32>,
-    /// Number of leases of new volunteers.
-    leases: usize,
-}
-
-impl Census {
-    fn is_empty(&self) -> bool {
-        self.trusted == 0 && self.proven.is_empty()
-    }
-
-    /// Returns the number of slots that can check the results of a ticket.
-    fn checkers(&self, cohort: Cohort, check_slots: u32) -> usize {
-        let trusted = if self.trusted == 0 { check_slots.max(1) } else { self.trusted };
-        let others = self.proven.iter().filter(|(other, _)| **other != cohort);
-        others.map(|(_, slots)| *slots).fold(trusted, u32::saturating_add) as usize
-    }
+/// Progress of a new volunteer. Those without any result are served first, then those that are closest to their proof:
+/// one proven volunteer helps a build, and several half-proven ones do not.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Newcomer {
+    /// Number of confirmed results that it lacks; `None` if it has never returned a result.
+    pub(super) missing: Option<u32>,
+    /// True if it may get a lease while checkers are scarce.
+    pub(super) is_due: bool,
 }
 
 impl Schedule {
-    fn newcomer(&self, claimant: &Claimant) -> Option<(PeerId, Cohort)> {
-        let volunteer = claimant.peer.zip(claimant.cohort);
-        volunteer.filter(|(peer, _)| !self.verifier.volunteers().is_proven(*peer))
+    /// Returns true if a claimant is a volunteer that is not proven.
+    pub(super) fn is_new(&self, claimant: &Claimant) -> bool {
+        let volunteer = claimant.cohort.and(claimant.peer);
+        volunteer.is_some_and(|peer| !self.verifier.volunteers().is_proven(peer))
     }
 
-    /// Counts the slots that may run the oldest public task. Returns `None` if no new volunteer waits for one.
-    fn census(&self, now: Time) -> Option<Census> {
-        let claimants = self.table.claimants();
-        claimants.with_free_cores().find_map(|(_, it)| self.newcomer(it))?;
-        let task = self.table.task(self.verifier.first_public()?)?;
-        let mut census = Census::default();
-        for claimant in claimants.values() {
-            if self.newcomer(claimant).is_some() {
-                census.leases += claimant.leases.len();
-            } else if self.could_run(now, task, claimant) {
-                let slots = match claimant.cohort {
-                    Some(cohort) => census.proven.entry(cohort).or_default(),
-                    None => &mut census.trusted,
-                };
-                *slots = slots.saturating_add(self.table.slots_for(task, claimant));
-            }
-        }
-        Some(census)
+    pub(super) fn newcomer(&self, now: Time, claimant: &Claimant) -> Option<Newcomer> {
+        let ((peer, cohort), volunteers) =
+            (claimant.peer.zip(claimant.cohort)?, self.verifier.volunteers());
+        let missing =
+            volunteers.agreed(peer).map(|it| volunteers.probation(cohort).saturating_sub(it));
+        // The others that answer the same offer claim until its queue opens. A volunteer's first result shows whether
+        // its machine works at all.
+        let is_due =
+            claimant.queue_opens <= now && (missing.is_some() || claimant.leases.is_empty());
+        Some(Newcomer { missing, is_due })
     }
 
-    /// Grants the leases of new volunteers, after those of all others. Returns the time at which it may grant more.
-    pub(super) fn grant_probation(&mut self, now: Time, effects: &mut Vec<Effect>) -> Option<Time> {
-        let census = self.census(now);
-        let unlimited = self.verifier.set_unserved(now, census.as_ref().map(Census::is_empty));
+    /// Serves the new volunteers, after all others. If the driver places all runs, it only invites them. Returns the
+    /// time from which they are served like all claimants.
+    pub(super) fn grant_probation(
+        &mut self,
+        now: Time,
+        is_directed: bool,
+        effects: &mut Vec<Effect>,
+    ) -> Option<Time> {
+        self.refresh(now);
+        self.invited.clear();
+        let oldest = self.openings.has_newcomers().then(|| self.verifier.first_public()).flatten();
+        oldest.into_iter().for_each(|run| self.take_census(now, run));
+        let unlimited = self.verifier.set_unserved(now, oldest.map(|_| self.census.is_empty()));
         let is_unlimited = unlimited.is_some_and(|from| from <= now);
-        let mut census = census?;
+        oldest?;
         self.verifier.admit_newcomers(true);
-        let mut next = unlimited.filter(|_| !is_unlimited);
-        for (id, cohort, opens) in self.newcomers() {
-            // The others that answer the same offer have not claimed yet.
-            if opens > now && !is_unlimited {
-                next = next.into_iter().chain([opens]).min();
-                continue;
-            }
-            let checkers = census.checkers(cohort, self.check_slots);
-            let waiting = self.verifier.volunteers().waiting();
-            // A volunteer's first result shows whether its machine works at all.
-            let is_first = self.table.claimant(id).and_then(|it| it.peer);
-            let is_first =
-                is_first.is_some_and(|it| self.verifier.volunteers().agreed(it).is_none());
-            let has_room = |leases| leases < checkers && leases + waiting < 2 * checkers;
-            while (is_unlimited || has_room(census.leases))
-                && (is_unlimited || !is_first || self.is_idle(id))
-                && self.free_cores(now, id, FillTarget::Slots).is_some()
-            {
-                let last =
-                    self.table.queues().last_public().find(|it| self.can_start(now, *it, id));
-                let Some(run) = last else { break };
-                self.grant(now, run, id, effects);
-                census.leases += 1;
-            }
+        let (mut leases, mut last) = (self.census.leases, None);
+        while (is_unlimited || self.spare_checkers(None, leases) > 0)
+            && self.has_first_runs(is_directed)
+            && let Some((missing, id)) = self.openings.next_newcomer(last, !is_unlimited)
+        {
+            last = Some((missing, id));
+            let leases_max = match (is_unlimited, missing) {
+                (true, _) => usize::MAX,
+                (false, None) => self.spare_checkers(Some(id), leases).min(1),
+                (false, Some(_)) => self.spare_checkers(Some(id), leases),
+            };
+            leases += match is_directed {
+                true => self.invite(now, id, leases_max),
+                false => self.grant_last(now, id, leases_max, effects),
+            };
         }
         self.verifier.admit_newcomers(is_unlimited);
-        next.filter(|_| self.table.queues().public_len() > 0)
+        unlimited.filter(|_| !is_unlimited && self.table.queues().public_len() > 0)
     }
 
-    fn is_idle(&self, id: ClaimantId) -> bool {
-        self.table.claimant(id).is_some_and(|it| it.leases.is_empty())
+    /// Returns the number of further leases that the checkers can repeat for a new volunteer, or at best for any.
+    fn spare_checkers(&self, id: Option<ClaimantId>, leases: usize) -> usize {
+        let cohort = id.and_then(|id| self.table.claimant(id)?.cohort);
+        let checkers = self.census.checkers(cohort, self.check_slots);
+        let waiting = self.verifier.volunteers().waiting();
+        checkers.min((2 * checkers).saturating_sub(waiting)).saturating_sub(leases)
     }
 
-    /// Returns the new volunteers with free cores: those without any result, then those that are closest to their
-    /// proof. One proven volunteer helps a build, and several half-proven ones do not.
-    fn newcomers(&self) -> Vec<(ClaimantId, Cohort, Time)> {
-        if self.table.queues().public_len() == 0 {
-            return Vec::new();
+    /// Returns true if a new volunteer may find a thunk that is no replica and waits for no worker.
+    fn has_first_runs(&self, is_directed: bool) -> bool {
+        let is_first =
+            |run| !self.verifier.has_ballots(run) && self.resumption.awaits(run).is_none();
+        let queues = self.table.queues();
+        if is_directed { queues.public_len() > 0 } else { queues.last_public().any(is_first) }
+    }
+
+    /// Leases the last thunks of the queues to a new volunteer, and returns their number.
+    fn grant_last(
+        &mut self,
+        now: Time,
+        id: ClaimantId,
+        leases_max: usize,
+        effects: &mut Vec<Effect>,
+    ) -> usize {
+        let mut leases = 0;
+        while leases < leases_max && self.free_cores(now, id, FillTarget::Slots).is_some() {
+            let last = self.table.queues().last_public().find(|it| self.can_start(now, *it, id));
+            let Some(run) = last else { break };
+            self.grant(now, run, id, effects);
+            leases += 1;
         }
-        let free = self.table.claimants().with_free_cores().filter_map(|(id, claimant)| {
-            let (peer, cohort) = self.newcomer(claimant)?;
-            let missing =
-                self.verifier.volunteers().agreed(peer).map(|agreed| {
-                    self.verifier.volunteers().probation(cohort).saturating_sub(agreed)
-                });
-            Some((missing, *id, cohort, claimant.queue_opens))
-        });
-        let mut free = Vec::from_iter(free);
-        free.sort_unstable();
-        free.into_iter().map(|(_, id, cohort, opens)| (id, cohort, opens)).collect()
+        leases
+    }
+
+    /// Lets the driver place runs on a new volunteer, and returns their number.
+    fn invite(&mut self, now: Time, id: ClaimantId, leases_max: usize) -> usize {
+        let free = self.free_cores(now, id, FillTarget::Slots).filter(|_| self.takes_any_run(id));
+        let leases = leases_max.min(free.map_or(0, |(room, _)| room as usize));
+        self.invited.extend((leases > 0).then_some((id, leases as u32)));
+        leases
     }
 }

@@ -68,6 +68,11 @@ impl Resumption {
         self.absences.get(&run).map(|absence| absence.peer)
     }
 
+    /// Returns the number of queued runs that wait for their workers.
+    pub(super) fn absences(&self) -> usize {
+        self.absences.len()
+    }
+
     /// Forgets a run that has ended.
     pub(super) fn remove(&mut self, run: RunId) {
         self.absences.remove(&run);

@@ -1,14 +1,17 @@
 //! The facts that a lease depends on, and the conditions under which a claimant may get a thunk.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Effect;
+use super::census::Census;
 use super::claimant::{Claimant, ClaimantId};
+use super::openings::Openings;
 use super::outputs::OutputCustody;
 use super::preference::Preference;
 use super::resumption::Resumption;
 use super::starvation::RESERVE_WAIT;
+use super::summaries::Summaries;
 use super::table::LeaseTable;
 use super::task::{ActiveLease, Task};
 use super::timers::Timers;
@@ -31,9 +34,13 @@ pub(super) enum FillTarget {
     Reserves,
 }
 
-/// Preferred, own and directly connected claimants first, then the class of the speed, the share of free slots, the speed
-/// and the id.
-type ClaimantRank = ((bool, bool, bool, i32), u64, u64, ClaimantId);
+impl FillTarget {
+    pub(super) const ALL: [Self; 3] = [Self::Slots, Self::Queues, Self::Reserves];
+}
+
+/// Numbers of tasks and of claimants up to which the invariants are checked. Each check visits all of them.
+const CHECKED_MAX: usize = 64;
+const CHECKED_CLAIMANTS_MAX: usize = 16;
 
 /// The parts that every choice of a lease consults. Changes that concern several of them are made here.
 pub(super) struct Schedule {
@@ -44,10 +51,15 @@ pub(super) struct Schedule {
     pub(super) preference: Preference,
     pub(super) resumption: Resumption,
     pub(super) timers: Timers,
+    pub(super) openings: Openings,
+    pub(super) census: Census,
+    pub(super) summaries: Summaries,
+    /// New volunteers on which the driver may place runs, with the number of those.
+    pub(super) invited: BTreeMap<ClaimantId, u32>,
     /// Number of this machine's cores that may check the results of volunteers, and the failures of suspect workers.
     pub(super) check_slots: u32,
     /// True if a much faster claimant is served before one with more free slots.
-    ranks_by_speed: bool,
+    pub(super) ranks_by_speed: bool,
 }
 
 impl Schedule {
@@ -62,6 +74,10 @@ impl Schedule {
             preference: Preference::default(),
             resumption: Resumption::default(),
             timers: Timers::default(),
+            openings: Openings::default(),
+            census: Census::default(),
+            summaries: Summaries::default(),
+            invited: BTreeMap::new(),
         }
     }
 
@@ -148,6 +164,7 @@ impl Schedule {
         let took = if granted.wall_time > Span::ZERO { granted.wall_time.min(held) } else { held };
         if !granted.is_disturbed && !granted.reports_failure {
             self.record.measure(now, task, peer, took);
+            self.summaries.learnt.insert(task.step.key());
         }
         let others = task.leases.iter().filter_map(|lease| self.table.lease(*lease));
         let mut measured = vec![peer];
@@ -177,40 +194,6 @@ impl Schedule {
         }
     }
 
-    /// Returns the claimant to serve next: a preferred member, then this machine, then one with a
-    /// direct connection, then a much faster one, then the one with the largest share of free slots, then the fastest.
-    pub(super) fn next_claimant(
-        &self,
-        now: Time,
-        target: FillTarget,
-        passed: &BTreeSet<ClaimantId>,
-    ) -> Option<ClaimantId> {
-        // Otherwise every event would search the queues once for each new volunteer, in vain.
-        let needs_proven = self.has_only_replicas();
-        let rooms =
-            self.table.claimants().with_free_cores().filter_map(|(claimant_id, claimant)| {
-                let volunteer = claimant.cohort.and(claimant.peer).filter(|_| needs_proven);
-                if passed.contains(claimant_id)
-                    || volunteer.is_some_and(|it| !self.verifier.volunteers().is_proven(it))
-                {
-                    return None;
-                }
-                let (room, bound) = self.free_cores_of(now, claimant, target)?;
-                let speed = self.record.speed_permille(claimant.peer);
-                let is_first = (
-                    self.preference.includes(claimant.peer),
-                    *claimant_id == ClaimantId::Own,
-                    !claimant.line.is_relayed,
-                    if self.ranks_by_speed { claimant.speed.class() } else { 0 },
-                );
-                Some((is_first, u64::from(room) * 1000 / u64::from(bound), speed, *claimant_id))
-            });
-        let first = |a: &ClaimantRank, b: &ClaimantRank| {
-            (a.0, a.1, a.2).cmp(&(b.0, b.1, b.2)).then(b.3.cmp(&a.3))
-        };
-        rooms.max_by(first).map(|(_, _, _, claimant_id)| claimant_id)
-    }
-
     /// Returns the free cores of a claimant for that target, and the total; `None` if it gets
     /// nothing.
     pub(super) fn free_cores(
@@ -223,6 +206,17 @@ impl Schedule {
     }
 
     fn free_cores_of(
+        &self,
+        now: Time,
+        claimant: &Claimant,
+        target: FillTarget,
+    ) -> Option<(u32, u32)> {
+        let room = self.room(now, claimant, target)?;
+        (self.verifier.admits_newcomers() || !self.is_new(claimant)).then_some(room)
+    }
+
+    /// Like [`Self::free_cores`], as if new volunteers were served.
+    pub(super) fn room(
         &self,
         now: Time,
         claimant: &Claimant,
@@ -258,26 +252,6 @@ impl Schedule {
         leases.any(|granted| Some(granted.at) >= since)
     }
 
-    /// Returns the next time at which a claimant accepts more: after its backoff, or in its queue.
-    pub(super) fn next_room(&self, now: Time) -> Option<Time> {
-        let with_free = || self.table.claimants().with_free_cores().map(|(_, claimant)| claimant);
-        let queues = with_free().map(|claimant| claimant.queue_opens).filter(|at| *at > now);
-        let idle = with_free().filter(|claimant| claimant.window.slots > claimant.cores);
-        let pardons =
-            idle.filter_map(|claimant| match self.record.reputations().trust(now, claimant.peer) {
-                Trust::Nothing(until) => Some(until),
-                Trust::Full | Trust::Probe => None,
-            });
-        pardons.chain(queues).min()
-    }
-
-    /// Returns true if thunks are ready, and all that volunteers could get have a result that waits for a second run.
-    fn has_only_replicas(&self) -> bool {
-        let is_replica = |run| self.verifier.has_ballots(run);
-        !self.table.queues().is_empty()
-            && self.table.queues().searched_for_volunteers().all(is_replica)
-    }
-
     /// Returns true if a claimant would get a task when it has a free slot.
     pub(super) fn could_run(&self, now: Time, task: &Task, claimant: &Claimant) -> bool {
         self.table.slots_for(task, claimant) > 0
@@ -288,9 +262,20 @@ impl Schedule {
 
     /// Returns true if a claimant has a free slot for a run, and may get it.
     pub(super) fn can_start(&self, now: Time, run: RunId, claimant_id: ClaimantId) -> bool {
+        self.can_take(now, run, claimant_id, FillTarget::Slots)
+    }
+
+    /// Like [`Self::can_start`], for any target.
+    pub(super) fn can_take(
+        &self,
+        now: Time,
+        run: RunId,
+        claimant_id: ClaimantId,
+        target: FillTarget,
+    ) -> bool {
         let Some(task) = self.table.task(run) else { return false };
         let Some(claimant) = self.table.claimant(claimant_id) else { return false };
-        let Some((_, bound)) = self.free_cores_of(now, claimant, FillTarget::Slots) else {
+        let Some((_, bound)) = self.free_cores_of(now, claimant, target) else {
             return false;
         };
         task.class.fits(&claimant.capabilities)
@@ -323,15 +308,21 @@ impl Schedule {
         has_failed(claimant) && self.table.claimants().values().any(is_better)
     }
 
-    /// Checks the invariants after each event, in builds with assertions and for few tasks, because
-    /// each check visits all of them.
+    pub(super) fn checks_tasks(&self) -> bool {
+        cfg!(debug_assertions) && self.table.tasks().len() <= CHECKED_MAX
+    }
+
+    pub(super) fn checks_claimants(&self) -> bool {
+        cfg!(debug_assertions) && self.table.claimants().len() <= CHECKED_CLAIMANTS_MAX
+    }
+
+    /// Checks the invariants after each event, in builds with assertions.
     pub(super) fn check_invariants(&self) {
-        const CHECKED_MAX: usize = 64;
         if !cfg!(debug_assertions) {
             return;
         }
         let tasks = self.table.tasks();
-        if tasks.len() <= CHECKED_MAX {
+        if self.checks_tasks() {
             self.table.check_invariants();
             self.resumption
                 .check_invariants(|run| tasks.get(&run).is_some_and(|it| it.leases.is_empty()));

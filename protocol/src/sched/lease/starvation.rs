@@ -26,6 +26,11 @@ const QUEUED_PATIENCE: Span = Span::from_s(2);
 pub(super) const RESERVE_WAIT: Span = limits::CLAIM_SPREAD.saturating_mul(5);
 
 impl ActiveLease {
+    /// Returns true if it starves, or has not started.
+    pub(super) fn needs_relief(&self) -> bool {
+        self.starved_since.is_some() || self.started.is_none()
+    }
+
     /// Returns the time from which a starved lease is worth a second copy.
     pub(super) fn relief_at(&self) -> Option<Time> {
         let (since, started) = self.starved_since.zip(self.started)?;
@@ -149,9 +154,9 @@ impl Schedule {
     }
 
     /// Returns true if the reserve of a worker may be needed for the next thunk of a class.
-    pub(super) fn needs_reserves(&self, now: Time) -> bool {
-        let mut workers = self.table.claimants().with_free_cores().filter(|(_, it)| it.reserve > 0);
-        workers.any(|(_, worker)| {
+    pub(super) fn needs_reserves(&mut self, now: Time) -> bool {
+        self.refresh(now);
+        self.openings.reserves().filter_map(|id| self.table.claimant(id)).any(|worker| {
             let mut heads = self.table.queues().heads().filter_map(|run| self.table.task(run));
             heads.any(|task| self.is_last_resort(now, task, worker))
         })

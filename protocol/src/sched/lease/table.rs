@@ -12,6 +12,7 @@ use super::task::{ActiveLease, Task};
 use super::{Effect, LeaseCounters, LeaseEvent};
 use crate::limits;
 use crate::peer::PeerId;
+use crate::sched::changes::Changes;
 use crate::sched::force::RunId;
 use crate::sched::level::Level;
 use crate::thunk::{DeviceCounts, Thunk};
@@ -25,6 +26,8 @@ pub(super) struct LeaseTable {
     shared_inputs: SharedInputs,
     ready_queues: ReadyQueues,
     granted: BTreeMap<LeaseId, ActiveLease>,
+    /// Leases whose [summaries](super::summaries) may have changed, besides those of changed claimants.
+    stale: Changes<LeaseId>,
     claimants: Claimants,
     own: OwnSlots,
     counts: LeaseCounters,
@@ -42,6 +45,7 @@ impl LeaseTable {
             shared_inputs: SharedInputs::default(),
             ready_queues: ReadyQueues::default(),
             granted: BTreeMap::new(),
+            stale: Changes::default(),
             claimants: Claimants::new(Claimant::new(Time::ZERO, None, own, Window::default())),
             own: OwnSlots::default(),
             counts: LeaseCounters::default(),
@@ -60,7 +64,9 @@ impl LeaseTable {
     }
 
     pub(super) fn task_mut(&mut self, id: RunId) -> Option<&mut Task> {
-        self.tasks.get_mut(&id)
+        let task = self.tasks.get_mut(&id)?;
+        self.stale.merge(Some(task.leases.iter().copied()));
+        Some(task)
     }
 
     pub(super) fn leases(&self) -> &BTreeMap<LeaseId, ActiveLease> {
@@ -72,7 +78,26 @@ impl LeaseTable {
     }
 
     pub(super) fn lease_mut(&mut self, id: LeaseId) -> Option<&mut ActiveLease> {
-        self.granted.get_mut(&id)
+        let granted = self.granted.get_mut(&id)?;
+        self.stale.insert(id);
+        if granted.had_copy
+            && let Some(task) = self.tasks.get(&granted.run)
+        {
+            self.stale.merge(Some(task.leases.iter().copied()));
+        }
+        Some(granted)
+    }
+
+    /// Returns the leases that may have changed since the last call; `None` if any may have.
+    pub(super) fn take_stale(&mut self) -> Option<Vec<LeaseId>> {
+        self.stale.take()
+    }
+
+    /// Removes a claimant. Its remaining leases are pending, and outlive it.
+    pub(super) fn remove_claimant(&mut self, id: ClaimantId) {
+        let leases = self.claimants.get(&id).into_iter().flat_map(|it| &it.leases);
+        self.stale.merge(Some(leases.copied()));
+        self.claimants.remove(id);
     }
 
     pub(super) fn claimants(&self) -> &Claimants {
@@ -208,6 +233,7 @@ impl LeaseTable {
             self.granted.entry(*other).and_modify(|other| other.had_copy = true);
         }
         task.leases.push(lease);
+        self.stale.merge(Some(task.leases.iter().copied()));
         self.ready_queues.remove(task.class, task.queue_position, task.session);
         let started = (claimant_id == ClaimantId::Own).then_some(now);
         let granted = ActiveLease {
@@ -289,12 +315,14 @@ impl LeaseTable {
         }
         let granted = self.granted.remove(&lease)?;
         self.version += 1;
+        self.stale.insert(lease);
         if let Some(claimant) = self.claimants.get_mut(&claimant_id) {
             claimant.leases.remove(&lease);
             claimant.cores -= granted.cores;
         }
         if let Some(task) = self.tasks.get_mut(&granted.run) {
             task.leases.retain(|other| *other != lease);
+            self.stale.merge(Some(task.leases.iter().copied()));
             if claimant_id == ClaimantId::Own {
                 self.own.release(task.session, granted.cores);
             }
@@ -369,10 +397,6 @@ impl LeaseTable {
     pub(super) fn newest_copy_of(&self, lease: LeaseId) -> Option<&Task> {
         let task = self.tasks.get(&self.granted.get(&lease)?.run)?;
         (task.leases.last() == Some(&lease)).then_some(task)
-    }
-
-    pub(super) fn is_single(&self, granted: &ActiveLease) -> bool {
-        !granted.had_copy || self.tasks.get(&granted.run).is_some_and(|task| task.leases.len() == 1)
     }
 
     /// Returns the number of this machine's cores that leases keep busy.

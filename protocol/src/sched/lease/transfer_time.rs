@@ -10,17 +10,18 @@
 //!
 //! Each rule that withholds a thunk from a free slot does so for a bounded time.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 
 use super::claimant::{Claimant, ClaimantId};
 use super::outputs::total_bytes;
 use super::schedule::Schedule;
+use super::summaries::Summary;
 use super::task::Task;
+use super::wanted::Wanted;
 use crate::limits;
 use crate::name::ValueName;
 use crate::sched::custody::OutputPolicy;
 use crate::time::{Span, Time};
-use crate::wire::claim::LeaseId;
 
 impl Schedule {
     /// Returns the workers that have inputs of a task, the one with the most bytes first; none if
@@ -98,33 +99,28 @@ impl Schedule {
 
     /// Returns the leases that an idle slot of this machine should take over, the newest first:
     /// those that wait for inputs, and those whose large outputs take long to arrive.
-    pub(super) fn leases_in_transfer(&self, now: Time) -> [VecDeque<LeaseId>; 2] {
-        let [mut fetching, mut returning] = [VecDeque::new(), VecDeque::new()];
-        for (lease, granted) in self.table.leases().iter().rev() {
-            let Some(task) = self.table.task(granted.run) else { continue };
-            let peer = self.table.claimant(granted.claimant).and_then(|it| it.peer);
-            let is_bound = task.inputs.absent_bytes > 0
-                || task.wish.known_at.is_some()
-                || self.table.own_slots(task) == 0;
-            if is_bound || task.leases.len() > 1 || self.preference.includes(peer) {
-                continue;
-            }
-            match &granted.pending {
-                None if granted.started.is_none() && granted.at + limits::LEASE_STALE <= now => {
-                    fetching.push_back(*lease);
-                }
-                Some((_, signed)) => {
-                    let values: Vec<ValueName> = signed.reduction.values().collect();
-                    let waited = granted.ended.map_or(Span::ZERO, |ended| now - ended);
-                    if total_bytes(&values) > limits::TRANSFER_PIECE_BYTES.into()
-                        && waited >= limits::LATE_RUN_TIME_MIN
-                    {
-                        returning.push_back(*lease);
-                    }
-                }
-                None => {}
-            }
-        }
-        [fetching, returning]
+    pub(super) fn leases_in_transfer(&self, now: Time) -> [Wanted; 2] {
+        let may_move = |it: &&Summary| {
+            let is_bound = it.is_remote || it.holder.is_some_and(|holder| holder.is_preferred);
+            !is_bound && it.copies == 1 && self.table.own().slots(it.session) > 0
+        };
+        let is_fetching = |it: &&Summary| {
+            !it.is_pending && it.started.is_none() && it.at + limits::LEASE_STALE <= now
+        };
+        let is_returning = |it: &&Summary| {
+            let granted = it.is_pending.then(|| self.table.lease(it.lease)).flatten();
+            granted.is_some_and(|granted| {
+                let values = granted.pending.iter().flat_map(|(_, it)| it.reduction.values());
+                let values: Vec<ValueName> = values.collect();
+                let waited = granted.ended.map_or(Span::ZERO, |ended| now - ended);
+                total_bytes(&values) > limits::TRANSFER_PIECE_BYTES.into()
+                    && waited >= limits::LATE_RUN_TIME_MIN
+            })
+        };
+        let newest_first = || self.summaries.iter().rev();
+        [
+            newest_first().filter(is_fetching).filter(may_move).collect(),
+            newest_first().filter(is_returning).filter(may_move).collect(),
+        ]
     }
 }

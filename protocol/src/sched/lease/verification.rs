@@ -122,6 +122,8 @@ pub(super) struct Verifier {
     volunteers: Volunteers,
     /// Unfinished runs that have an audience. All trusted members may get the others.
     cases: BTreeMap<RunId, Case>,
+    /// Runs that any volunteer may get, and some that it no longer may.
+    unanswered: BTreeSet<RunId>,
     /// Runs that a volunteer has left to others, with the time of that.
     doubted: BTreeMap<RunId, Time>,
     deferred: BTreeMap<RunId, Deferred>,
@@ -157,13 +159,21 @@ impl Verifier {
         self.volunteers.adopt(testimony);
     }
 
-    /// Returns the number of cores that a volunteer's leases may have.
-    pub(super) fn allowance(&self, peer: PeerId) -> u32 {
-        let is_served = self.admits_newcomers || self.volunteers.is_proven(peer);
-        if is_served && !self.ahead.contains(&peer) { self.volunteers.allowance(peer) } else { 0 }
+    /// Returns the volunteers whose standing or allowance has changed since the last call; `None` if any may have.
+    pub(super) fn take_changes(&mut self) -> Option<Vec<PeerId>> {
+        self.volunteers.changes.take()
     }
 
-    /// Sets whether new volunteers have an allowance.
+    /// Returns the number of cores that a volunteer's leases may have, while it is served.
+    pub(super) fn allowance(&self, peer: PeerId) -> u32 {
+        if self.ahead.contains(&peer) { 0 } else { self.volunteers.allowance(peer) }
+    }
+
+    pub(super) fn admits_newcomers(&self) -> bool {
+        self.admits_newcomers
+    }
+
+    /// Sets whether new volunteers are served.
     pub(super) fn admit_newcomers(&mut self, admits: bool) {
         self.admits_newcomers = admits;
     }
@@ -182,11 +192,19 @@ impl Verifier {
     }
 
     /// Returns the oldest run that any volunteer may get.
-    pub(super) fn first_public(&self) -> Option<RunId> {
-        let is_open = |(run, case): &(&RunId, &Case)| {
-            case.is_public() && case.ballots.is_empty() && !self.deferred.contains_key(run)
-        };
-        self.cases.iter().find(is_open).map(|(run, _)| *run)
+    pub(super) fn first_public(&mut self) -> Option<RunId> {
+        while !self.is_unanswered(*self.unanswered.first()?) {
+            self.unanswered.pop_first();
+        }
+        self.unanswered.first().copied()
+    }
+
+    fn is_unanswered(&self, run: RunId) -> bool {
+        self.is_public(run) && !self.has_ballots(run) && !self.deferred.contains_key(&run)
+    }
+
+    pub(super) fn audience(&self, run: RunId) -> Option<&Arc<Audience>> {
+        self.cases.get(&run)?.audience.as_ref()
     }
 
     /// Limits a new run to an audience.
@@ -194,10 +212,12 @@ impl Verifier {
         let work = audience.is_public(thunk).then(|| Work::of(thunk, audience.is_of_build()));
         let work = work.filter(|it| !self.volunteers.is_closed(*it));
         self.cases.insert(run, Case { audience: Some(audience), work, ..Case::default() });
+        self.unanswered.extend(work.map(|_| run));
     }
 
     /// Forgets a run that has ended or was stopped.
     pub(super) fn close(&mut self, run: RunId, has_program_failed: bool) {
+        self.unanswered.remove(&run);
         self.doubted.remove(&run);
         self.deferred.remove(&run);
         let Some(case) = self.cases.remove(&run) else { return };
@@ -320,11 +340,12 @@ impl Verifier {
                 || !it.checks.iter().any(|check| self.cases.contains_key(check))
         };
         let due = Vec::from_iter(self.deferred.extract_if(.., is_due));
+        self.unanswered.extend(due.iter().map(|(run, _)| *run));
         for (run, _) in due.iter().filter(|(_, it)| !has_lease(it.lease)) {
             self.cases.entry(*run).and_modify(|it| it.drawn = None);
         }
         let mut counts = BTreeMap::new();
-        self.ahead.clear();
+        let before = std::mem::take(&mut self.ahead);
         for Deferred { ballot, slots, .. } in self.deferred.values() {
             let count = counts.entry(ballot.peer).or_insert(0_u32);
             *count += 1;
@@ -332,6 +353,7 @@ impl Verifier {
                 self.ahead.insert(ballot.peer);
             }
         }
+        self.volunteers.changes.merge(Some(before.symmetric_difference(&self.ahead).copied()));
         due.into_iter().map(|(_, it)| it).filter(|it| has_lease(it.lease)).collect()
     }
 
@@ -453,6 +475,9 @@ impl Verifier {
         debug_assert_eq!(ballots.sum::<usize>(), self.volunteers.waiting());
         debug_assert!(self.doubted.keys().all(|run| self.cases.contains_key(run)));
         debug_assert!(self.cases.keys().all(is_unfinished));
+        let mut unanswered = self.cases.keys().filter(|run| self.is_unanswered(**run));
+        debug_assert!(unanswered.all(|run| self.unanswered.contains(run)));
+        debug_assert!(self.unanswered.iter().all(|run| self.cases.contains_key(run)));
         let has_no_ballot = |run| self.cases.get(run).is_some_and(|it| it.ballots.is_empty());
         debug_assert!(self.deferred.keys().all(has_no_ballot));
     }

@@ -1,0 +1,56 @@
+//! Keys whose entries in an index are out of date.
+
+/// Number of keys beyond which the whole index counts as out of date. It bounds the memory while nobody reads the index.
+const KEYS_MAX: usize = 1024;
+
+/// Keys that have changed since the last [`Changes::take`]. `None` stands for all keys.
+#[derive(Debug)]
+pub(crate) struct Changes<K>(Option<Vec<K>>);
+
+impl<K> Default for Changes<K> {
+    fn default() -> Self {
+        Self(Some(Vec::new()))
+    }
+}
+
+impl<K: Ord> Changes<K> {
+    pub(crate) const ALL: Self = Self(None);
+
+    pub(crate) fn insert(&mut self, key: K) {
+        match &mut self.0 {
+            Some(keys) if keys.len() < KEYS_MAX => keys.push(key),
+            all => *all = None,
+        }
+    }
+
+    /// Inserts some keys, or all if there is no list.
+    pub(crate) fn merge(&mut self, keys: Option<impl IntoIterator<Item = K>>) {
+        match keys {
+            Some(keys) => keys.into_iter().for_each(|key| self.insert(key)),
+            None => *self = Self::ALL,
+        }
+    }
+
+    /// Removes the keys and returns them in order, each once; `None` if any key may have changed.
+    pub(crate) fn take(&mut self) -> Option<Vec<K>> {
+        let mut keys = std::mem::take(self).0?;
+        keys.sort_unstable();
+        keys.dedup();
+        Some(keys)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_many_keys_stand_for_all() {
+        let mut changes = Changes::default();
+        changes.merge(Some([2, 1, 2]));
+        assert_eq!(changes.take(), Some(vec![1, 2]));
+        changes.merge(Some(0..=KEYS_MAX));
+        assert_eq!(changes.take(), None);
+        assert_eq!(changes.take(), Some(Vec::new()));
+    }
+}

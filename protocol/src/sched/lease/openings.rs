@@ -1,0 +1,269 @@
+//! Claimants with free cores, in the order in which they are served.
+//!
+//! An *opening* is a function of a claimant, its reputation, its standing and the time. These record their changes, so
+//! that an event costs O(affected) instead of O(claimants).
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+
+use super::claimant::{Claimant, ClaimantId};
+use super::probation::Newcomer;
+use super::schedule::{FillTarget, Schedule};
+use super::starvation::RESERVE_WAIT;
+use crate::sched::history::Speed;
+use crate::sched::reputation::Trust;
+use crate::time::Time;
+
+/// Preferred, own and directly connected claimants first, then the class of the speed, the share of free slots, the speed
+/// and the id. The greatest is served first.
+type Rank = ((bool, bool, bool, i32), u64, u64, Reverse<ClaimantId>);
+
+/// Position of a new volunteer in the order of probation: the number of results that it lacks, and its id.
+pub(super) type Seniority = (Option<u32>, ClaimantId);
+
+/// Kind of a claimant. Each kind may get only thunks that the previous one may get too.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Tier {
+    #[default]
+    Trusted,
+    Proven,
+    New,
+}
+
+/// Room of one claimant. That of a new volunteer assumes that new volunteers are served.
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
+struct Opening {
+    tier: Tier,
+    /// Rank for each target for which it has room.
+    ranks: [Option<Rank>; 3],
+    /// Order of its speed, if it has a free slot.
+    speed: Option<i32>,
+    /// Set if it is a new volunteer with a free slot.
+    newcomer: Option<Newcomer>,
+    has_reserve: bool,
+    /// Time at which it accepts more.
+    grows: Option<Time>,
+    /// Time at which any of this changes by itself.
+    expires: Option<Time>,
+}
+
+/// Indexes of the claimants that [may have free cores](super::claimants::Claimants::with_free_cores).
+#[derive(Default)]
+pub(super) struct Openings {
+    all: BTreeMap<ClaimantId, Opening>,
+    /// Ranks by tier and target.
+    ranks: [[BTreeSet<Rank>; 3]; 3],
+    speeds: BTreeSet<(i32, ClaimantId)>,
+    /// New volunteers with a free slot: all, and those whose turn has come.
+    newcomers: [BTreeSet<Seniority>; 2],
+    /// Number of openings of [`Tier::New`].
+    new_len: usize,
+    reserves: BTreeSet<ClaimantId>,
+    growths: BTreeSet<(Time, ClaimantId)>,
+    expiries: BTreeSet<(Time, ClaimantId)>,
+    /// Number of changes.
+    version: u64,
+}
+
+/// One pass over the claimants with room for one target.
+#[derive(Default)]
+pub(super) struct Round {
+    /// Claimants that have had their turn.
+    pub(super) passed: BTreeSet<ClaimantId>,
+    /// Rank above which all have had their turn, with the version and the last tier for which that holds.
+    position: Option<((u64, Tier), Rank)>,
+}
+
+/// Replaces the entry of one claimant in an index.
+fn replace<K: Ord>(index: &mut BTreeSet<K>, [old, new]: [Option<K>; 2]) {
+    if old != new {
+        let was_there = old.is_none_or(|old| index.remove(&old));
+        debug_assert!(was_there, "an index has lost an entry");
+        index.extend(new);
+    }
+}
+
+impl Openings {
+    fn set(&mut self, id: ClaimantId, opening: Option<Opening>) {
+        let old = match opening {
+            Some(opening) => self.all.insert(id, opening),
+            None => self.all.remove(&id),
+        };
+        if old == opening {
+            return;
+        }
+        self.version += 1;
+        let (old, new) = (old.unwrap_or_default(), opening.unwrap_or_default());
+        let both = [&old, &new];
+        for (tier, by_target) in self.ranks.iter_mut().enumerate() {
+            for (target, index) in by_target.iter_mut().enumerate() {
+                replace(
+                    index,
+                    both.map(|it| it.ranks[target].filter(|_| it.tier as usize == tier)),
+                );
+            }
+        }
+        let [all, due] = &mut self.newcomers;
+        replace(all, both.map(|it| Some((it.newcomer?.missing, id))));
+        replace(due, both.map(|it| Some((it.newcomer.filter(|it| it.is_due)?.missing, id))));
+        self.new_len += usize::from(new.tier == Tier::New);
+        self.new_len -= usize::from(old.tier == Tier::New);
+        replace(&mut self.speeds, both.map(|it| Some((it.speed?, id))));
+        replace(&mut self.reserves, both.map(|it| it.has_reserve.then_some(id)));
+        replace(&mut self.growths, both.map(|it| Some((it.grows?, id))));
+        replace(&mut self.expiries, both.map(|it| Some((it.expires?, id))));
+    }
+
+    pub(super) fn has_newcomers(&self) -> bool {
+        self.new_len > 0
+    }
+
+    /// Returns the new volunteer with a free slot that follows another one.
+    pub(super) fn next_newcomer(
+        &self,
+        after: Option<Seniority>,
+        is_due: bool,
+    ) -> Option<Seniority> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.newcomers[usize::from(is_due)].range((from, Bound::Unbounded)).next().copied()
+    }
+
+    /// Returns the claimants that have a reserve.
+    pub(super) fn reserves(&self) -> impl Iterator<Item = ClaimantId> {
+        self.reserves.iter().copied()
+    }
+}
+
+impl Schedule {
+    /// Updates the openings, and passes the changes of claimants on to the other indexes.
+    pub(super) fn refresh(&mut self, now: Time) {
+        let claimants = self.table.claimants_mut();
+        claimants.invalidate_peers(self.record.reputations_mut().take_changes());
+        let volunteers = self.verifier.take_changes();
+        claimants.invalidate_peers(volunteers.map(|peers| peers.into_iter().map(Some)));
+        let expired = self.openings.expiries.iter().take_while(|(at, _)| *at <= now);
+        claimants.stale.merge(Some(expired.map(|(_, id)| *id)));
+        let stale = claimants.stale.take();
+        self.census.stale.merge(stale.as_ref().map(|ids| ids.iter().copied()));
+        self.summaries.stale_holders.merge(stale.as_ref().map(|ids| ids.iter().copied()));
+        let stale = stale.unwrap_or_else(|| {
+            self.openings.all.keys().copied().chain(self.table.claimants().ids()).collect()
+        });
+        for id in stale {
+            let claimant = self.table.claimants().get_with_free_cores(id);
+            let opening = claimant.map(|claimant| self.opening(now, id, claimant));
+            self.openings.set(id, opening);
+        }
+    }
+
+    fn opening(&self, now: Time, id: ClaimantId, claimant: &Claimant) -> Opening {
+        let tier = match claimant.cohort {
+            None => Tier::Trusted,
+            Some(_) if self.is_new(claimant) => Tier::New,
+            Some(_) => Tier::Proven,
+        };
+        let ranks = self.ranks(now, id, claimant);
+        let has_slot = ranks[FillTarget::Slots as usize].is_some();
+        let pardon = match self.record.reputations().trust(now, claimant.peer) {
+            Trust::Nothing(until) => Some(until),
+            Trust::Full | Trust::Probe => None,
+        };
+        let queue = Some(claimant.queue_opens).filter(|at| *at > now);
+        let has_reserve = claimant.reserve > 0;
+        let reserve = Some(claimant.opened + RESERVE_WAIT).filter(|at| has_reserve && *at > now);
+        let is_idle = claimant.window.slots > claimant.cores;
+        Opening {
+            tier,
+            ranks,
+            speed: has_slot.then(|| claimant.speed.order()),
+            newcomer: (has_slot && tier == Tier::New)
+                .then(|| self.newcomer(now, claimant))
+                .flatten(),
+            has_reserve,
+            grows: queue.into_iter().chain(pardon.filter(|_| is_idle)).min(),
+            expires: [queue, pardon, reserve].into_iter().flatten().min(),
+        }
+    }
+
+    /// Returns the rank of a claimant for each target.
+    fn ranks(&self, now: Time, id: ClaimantId, claimant: &Claimant) -> [Option<Rank>; 3] {
+        let rooms = FillTarget::ALL.map(|target| self.room(now, claimant, target));
+        if rooms == [None; 3] {
+            return [None; 3];
+        }
+        let is_first = (
+            self.preference.includes(claimant.peer),
+            id == ClaimantId::Own,
+            !claimant.line.is_relayed,
+            if self.ranks_by_speed { claimant.speed.class() } else { 0 },
+        );
+        let speed = self.record.speed_permille(claimant.peer);
+        let rank = |(room, bound): (u32, u32)| {
+            (is_first, u64::from(room) * 1000 / u64::from(bound), speed, Reverse(id))
+        };
+        rooms.map(|room| room.map(rank))
+    }
+
+    /// Returns the claimant to serve next: a preferred member, then this machine, then one with a
+    /// direct connection, then a much faster one, then the one with the largest share of free slots, then the fastest.
+    pub(super) fn next_claimant(
+        &mut self,
+        now: Time,
+        target: FillTarget,
+        round: &mut Round,
+    ) -> Option<ClaimantId> {
+        self.refresh(now);
+        let state @ (_, last) = (self.openings.version, self.last_tier());
+        let position = round.position.filter(|(of, _)| *of == state);
+        let to = position.map_or(Bound::Unbounded, |(_, rank)| Bound::Included(rank));
+        let firsts = self.openings.ranks[..=last as usize].iter().filter_map(|by_target| {
+            let mut ranks = by_target[target as usize].range((Bound::Unbounded, to));
+            ranks.rfind(|(.., Reverse(id))| !round.passed.contains(id))
+        });
+        let rank @ (.., Reverse(id)) = *firsts.max()?;
+        round.position = Some((state, rank));
+        Some(id)
+    }
+
+    /// Returns the last tier that may get a thunk. Otherwise every event would search the queues once for each idle
+    /// volunteer, in vain.
+    fn last_tier(&self) -> Tier {
+        let (queues, admits_new) = (self.table.queues(), self.verifier.admits_newcomers());
+        let open = || {
+            queues.searched_for_volunteers().filter(|run| self.resumption.awaits(*run).is_none())
+        };
+        if !queues.is_empty() && open().next().is_none() {
+            Tier::Trusted
+        } else if admits_new
+            && (queues.is_empty() || open().any(|run| !self.verifier.has_ballots(run)))
+        {
+            Tier::New
+        } else {
+            Tier::Proven
+        }
+    }
+
+    /// Returns the speed of the fastest claimant with a free slot.
+    pub(super) fn fastest_idle(&mut self, now: Time) -> Option<Speed> {
+        self.refresh(now);
+        Some(self.table.claimant(self.openings.speeds.last()?.1)?.speed)
+    }
+
+    /// Returns the next time at which a claimant accepts more: after its backoff, or in its queue.
+    pub(super) fn next_room(&mut self, now: Time) -> Option<Time> {
+        self.refresh(now);
+        self.openings.growths.first().map(|(at, _)| *at)
+    }
+
+    /// Checks that no change of an opening was missed.
+    pub(super) fn check_openings(&mut self, now: Time) {
+        if !self.checks_claimants() {
+            return;
+        }
+        self.refresh(now);
+        let claimants = self.table.claimants().with_free_cores();
+        let actual = claimants.map(|(id, claimant)| (*id, self.opening(now, *id, claimant)));
+        debug_assert_eq!(self.openings.all, BTreeMap::from_iter(actual));
+    }
+}
