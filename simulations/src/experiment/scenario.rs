@@ -94,8 +94,7 @@ impl Scenario {
         workload.fit(&mut platform, is_protocol, &root)?;
         let (policy, ways, estimates, ahead, transfers) =
             read_policy(&root, is_protocol, &workload)?;
-        let protocol =
-            is_protocol.then(|| read_protocol(&root, &platform, &policy, ways)).transpose()?;
+        let protocol = is_protocol.then(|| read_protocol(&root, &policy, ways)).transpose()?;
         let horizon = root.number("horizon", Unit::Seconds, 1.0..=1e9)?;
         let horizon = horizon.unwrap_or(workload.recorded_s() + HORIZON_S);
         if let PolicyChoice::External(invocation) = &policy {
@@ -107,7 +106,7 @@ impl Scenario {
             title: root.need("title", title, "one line of text")?.to_owned(),
             about: root.text("about")?.unwrap_or_default().trim().to_owned(),
             seeds: root.integer("seeds", 1..=100_000)?.unwrap_or(10) as u32,
-            task_kind: read_task_kind(&root, is_protocol, &policy)?,
+            task_kind: read_task_kind(&root, is_protocol)?,
             history: root.integer("history", 0..=HISTORY_MAX)?.unwrap_or(0) as u32,
             policy,
             protocol,
@@ -282,15 +281,11 @@ fn read_policy(
 }
 
 /// Reads whether the tasks are thunks or commands.
-fn read_task_kind(
-    root: &Section<'_>,
-    is_protocol: bool,
-    policy: &PolicyChoice,
-) -> Result<TaskKind, ConfigError> {
+fn read_task_kind(root: &Section<'_>, is_protocol: bool) -> Result<TaskKind, ConfigError> {
     let kinds = [("thunks", TaskKind::Thunks), ("commands", TaskKind::Commands)];
     let kind = root.choice("run_as", &kinds)?.unwrap_or_default();
-    if kind == TaskKind::Commands && !(is_protocol && policy.placement().is_some()) {
-        let problem = "commands need fidelity = \"protocol\" and a policy of real nodes";
+    if kind == TaskKind::Commands && !is_protocol {
+        let problem = "commands need fidelity = \"protocol\"";
         return Err(root.wrong("run_as", problem, "thunks"));
     }
     Ok(kind)
@@ -326,21 +321,10 @@ fn read_check(section: &Section<'_>, is_protocol: bool) -> Result<u32, ConfigErr
 /// requester.
 fn read_protocol(
     root: &Section<'_>,
-    platform: &Platform,
     policy: &PolicyChoice,
     ProtocolKeys { claims, check_permille, confirms_all }: ProtocolKeys,
 ) -> Result<(ProtocolPolicies, Options), ConfigError> {
     let (placement, external) = match (policy, policy.placement()) {
-        (PolicyChoice::External(_), _)
-            if platform.groups.iter().any(|group| group.tickets.is_some()) =>
-        {
-            let problem = "an external policy cannot place the replicas that volunteers need";
-            return Err(root.wrong(
-                "policy",
-                problem,
-                "a policy of real nodes, or hosts without role = \"volunteer\"",
-            ));
-        }
         (PolicyChoice::External(invocation), _) => (PlacementName::Fifo, Some(invocation.clone())),
         (_, Some(placement)) => (placement, None),
         (_, None) => {

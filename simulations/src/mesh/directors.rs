@@ -1,5 +1,8 @@
 //! External policies in the protocol. Each requester has its own process of the program, which learns
 //! the tasks of that requester and the workers that have claimed from it, and places every ready task.
+//!
+//! The lease machine keeps the verification of volunteers: it places their replicas and checks, and limits the room of
+//! new ones. A session keeps the choice of the commands that run on its own host.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +14,7 @@ use mesh_protocol::time::Span;
 use super::event_loop::{MeshEvent, MeshSim};
 use super::member::{SimMember, host_of, peer};
 use super::node_limits::leasable_memory;
+use super::sessions::TaskKind;
 use super::world::MeshWorld;
 use crate::kernel::{EventId, SimTime};
 use crate::limits::PROGRAMS_MAX;
@@ -105,6 +109,18 @@ impl Directors {
         }
     }
 
+    /// Reports that a command is no longer ready, because its session has taken it back.
+    pub(super) fn withdraw(&mut self, home: HostId, task: TaskId) {
+        let Some(director) = self.inform(home) else { return };
+        if director.open.remove(&task) {
+            let updates = &mut director.session.updates;
+            match updates.ready.iter().rposition(|ready| *ready == task.0) {
+                Some(at) => drop(updates.ready.remove(at)),
+                None => updates.unready.push(task.0),
+            }
+        }
+    }
+
     pub(super) fn report_done(&mut self, now: SimTime, home: HostId, task: TaskId, host: HostId) {
         self.progress = now;
         if let Some(director) = self.inform(home) {
@@ -137,8 +153,10 @@ impl Directors {
     fn is_stuck(&self, world: &MeshWorld<'_>) -> bool {
         let Setup { platform, graph, .. } = world.setup;
         let is_idle = |(home, director): (&HostId, &Director)| {
-            let leases = world.members[home.index()].as_deref().and_then(SimMember::leases);
-            director.wake.is_none() && leases.is_none_or(|leases| leases.load().0 == 0)
+            let member = world.members[home.index()].as_deref();
+            director.wake.is_none()
+                && member.is_none_or(|member| member.running.is_empty())
+                && member.and_then(SimMember::leases).is_none_or(|leases| leases.load().0 == 0)
         };
         world.queue.now() > self.progress + STUCK_AFTER.into()
             && graph.jobs().last().is_none_or(|job| job.arrival < world.queue.now())
@@ -150,20 +168,20 @@ impl Directors {
     }
 }
 
-impl MeshWorld<'_> {
+impl MeshSim<'_> {
     /// Returns the claimants of a requester that accept a lease, within the scenario's `ahead`.
     fn rooms(&self, home: HostId) -> Vec<Room> {
-        let leases = self.members[home.index()].as_deref().and_then(SimMember::leases);
-        let rooms = leases.into_iter().flat_map(|leases| leases.rooms(self.time()));
+        let leases = self.world.members[home.index()].as_deref().and_then(SimMember::leases);
+        let rooms = leases.into_iter().flat_map(|leases| leases.rooms(self.world.time()));
+        let rooms =
+            rooms.filter(|room| room.peer.is_some() || self.sessions.kind() == TaskKind::Thunks);
         let rooms = rooms.map(|room| Room {
-            queue: self.setup.ahead.saturating_sub(room.queued).min(room.queue),
+            queue: self.world.setup.ahead.saturating_sub(room.queued).min(room.queue),
             ..room
         });
         rooms.filter(|room| room.slots + room.queue > 0).collect()
     }
-}
 
-impl MeshSim<'_> {
     /// Asks the programs of the requesters for which something has changed in this instant.
     pub(super) fn direct(&mut self) -> Result<(), RunError> {
         for home in std::mem::take(&mut self.directors.touched) {
@@ -171,13 +189,14 @@ impl MeshSim<'_> {
             else {
                 continue;
             };
-            let rooms = self.world.rooms(home);
+            let rooms = self.rooms(home);
             if !rooms.is_empty() && director.seen.as_ref() != Some(&rooms) {
                 self.ask_director(home, &rooms)?;
             }
-            let rooms = self.world.rooms(home);
+            let rooms = self.rooms(home);
             if let Some(director) = self.directors.all.get_mut(&home) {
-                director.seen = Some(rooms);
+                // The lease machine may have refused a placement.
+                director.seen = director.session.updates.ready.is_empty().then_some(rooms);
             }
             if self.directors.is_stuck(&self.world) {
                 return Err(RunError::Stuck { policy: POLICY, left: self.tasks.tasks_left });

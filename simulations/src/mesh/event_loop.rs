@@ -477,9 +477,12 @@ impl<'a> MeshSim<'a> {
                 Step::Run(task) => {
                     self.drive(home, |member, now, actions| member.add_command(now, task, actions))
                 }
-                Step::Withdraw(task) => self.drive(home, |member, now, actions| {
-                    member.lease(now, lease::Input::Stop(RunId(task.0.into())), actions)
-                }),
+                Step::Withdraw(task) => {
+                    self.directors.withdraw(home, task);
+                    self.drive(home, |member, now, actions| {
+                        member.lease(now, lease::Input::Stop(RunId(task.0.into())), actions)
+                    })
+                }
                 Step::Lend(session, cores) => self.drive(home, |member, now, actions| {
                     member.lease(now, lease::Input::SessionSlots(session, cores), actions)
                 }),

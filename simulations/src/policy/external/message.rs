@@ -56,7 +56,7 @@ pub struct Instant {
     pub done: Vec<Assignment>,
     /// Hosts whose outage was detected. They may be up again.
     pub gone: Vec<u32>,
-    /// Tasks that were ready and no longer are, because an input was lost.
+    /// Tasks that were ready and no longer are, because an input was lost or a command was withdrawn.
     pub unready: Vec<u32>,
     /// Tasks that may be placed now, including those that must run again.
     pub ready: Vec<u32>,
