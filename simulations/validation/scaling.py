@@ -76,7 +76,7 @@ def meshes(hosts: int) -> dict[str, list[str]]:
 
     up, down = (f"{{ distribution = 'exponential', mean = {mean} }}" for mean in (2000, 200))
     # The user's cores check the results of the volunteers.
-    checkers = ["platform.hosts.0.memory=1 GB", f"platform.hosts.0.cores={max(1, hosts // 25)}"]
+    checkers = ["platform.hosts.0.memory=1 GB", f"platform.hosts.0.cores={max(1, hosts // 4)}"]
     return {
         "2 tasks per host, no speculation": [*rounds(2), "speculation=none"],
         "10 tasks per host, no speculation": [*rounds(10), "speculation=none"],
