@@ -2,31 +2,13 @@
 
 use core::sync::atomic::{AtomicUsize, Ordering};
 
-use super::paths::{Job, steps};
+use super::numbers::*;
+use super::paths::{Job, names_in};
 use super::programs::execute;
 use super::sys::{AT_FDCWD, EINVAL, Failure, Text, call, number, parent_of, read_link, text_at};
 
 pub(super) type Arguments = [usize; 6];
 pub(super) type Answer = Result<usize, Failure>;
-
-/// Numbers of the calls of x86-64.
-pub(super) mod numbers {
-    macro_rules! numbers {
-        ($($name:ident $number:literal)*) => { $(pub(crate) const $name: usize = $number;)* };
-    }
-    numbers! {
-        OPEN 2 STAT 4 FSTAT 5 LSTAT 6 MPROTECT 10 ACCESS 21 SHMGET 29 GETPID 39 SOCKET 41 CONNECT 42 BIND 49 EXECVE 59
-        KILL 62 UNAME 63 SEMGET 64 MSGGET 68 TRUNCATE 76 GETCWD 79 CHDIR 80 RENAME 82 MKDIR 83 RMDIR 84 CREAT 85
-        LINK 86 UNLINK 87 SYMLINK 88 READLINK 89 CHMOD 90 FCHMOD 91 CHOWN 92 FCHOWN 93 LCHOWN 94 PTRACE 101 GETUID 102
-        GETGID 104 GETEUID 107 GETEGID 108 SETPGID 109 GETPGRP 111 SETSID 112 GETSID 124 UTIME 132 MKNOD 133 STATFS 137 PRCTL 157
-        CHROOT 161 MOUNT 165 SETXATTR 188 LSETXATTR 189 GETXATTR 191 LGETXATTR 192 LISTXATTR 194 LLISTXATTR 195
-        REMOVEXATTR 197 LREMOVEXATTR 198 EXIT_GROUP 231 UTIMES 235 MQ_OPEN 240 INOTIFY_ADD_WATCH 254 OPENAT 257
-        MKDIRAT 258 MKNODAT 259 FCHOWNAT 260 FUTIMESAT 261 FSTATAT 262 UNLINKAT 263 RENAMEAT 264 LINKAT 265
-        SYMLINKAT 266 READLINKAT 267 FCHMODAT 268 FACCESSAT 269 UNSHARE 272 UTIMENSAT 280 NAME_TO_HANDLE_AT 303
-        RENAMEAT2 316 EXECVEAT 322 STATX 332 IO_URING_SETUP 425 OPENAT2 437 FACCESSAT2 439 FCHMODAT2 452
-    }
-}
-use numbers::*;
 
 pub(super) const HERE: usize = AT_FDCWD as usize;
 pub(super) const NOFOLLOW: usize = 0x100;
@@ -47,6 +29,9 @@ const ERANGE: Failure = Failure::Errno(34);
 const ENOSYS: Failure = Failure::Errno(38);
 
 const AF_UNIX: usize = 1;
+const SOCK_TYPE: usize = 0xf;
+const SOCK_STREAM: usize = 1;
+const SOCK_SEQPACKET: usize = 5;
 const PR_SET_NAME: u32 = 15;
 
 /// User and group of each job, and owner of its files.
@@ -171,6 +156,10 @@ unsafe fn answer_and_return(job: &Job, number: usize, arguments: Arguments) -> A
             SOCKET if a as u32 as usize != AF_UNIX => {
                 Err(Failure::Unmapped("opens a network socket"))
             }
+            // It could send to any path of the machine without a connection.
+            SOCKET if !matches!(b & SOCK_TYPE, SOCK_STREAM | SOCK_SEQPACKET) => {
+                Err(Failure::Unmapped("opens a socket for datagrams"))
+            }
             BIND | CONNECT => use_socket(job, number, arguments),
             // Their callers know older calls.
             OPENAT2 | FCHMODAT2 | IO_URING_SETUP | NAME_TO_HANDLE_AT => Err(ENOSYS),
@@ -247,7 +236,9 @@ unsafe fn open(job: &Job, [directory, path, flags, mode, ..]: Arguments) -> Answ
     // SAFETY: the caller ensures the conditions of openat(2).
     unsafe {
         let given = given(path)?;
-        if matches!(given, b"/proc" | b"/proc/") {
+        let mut names = names_in(given).filter(|_| given.starts_with(b"/"));
+        // Relative paths from the directory of a process would lead to its root on the machine.
+        if names.next() == Some(b"proc") && names.count() < 2 {
             return Err(Failure::Unmapped("lists processes"));
         }
         let path = job.map(directory as i32, given)?;
@@ -357,7 +348,7 @@ fn target_of(job: &Job, directory: i32, path: &[u8]) -> Result<Text, Failure> {
 
 /// Returns the text with which a new link at a mapped path leads to a target.
 fn link_to(job: &Job, target: &[u8], directory: i32, path: &[u8]) -> Result<Text, Failure> {
-    let names = || steps(target).map(|(step, _)| step).filter(|it| !matches!(*it, b"" | b"."));
+    let names = || names_in(target);
     let climb = names().take_while(|it| *it == b"..").count();
     let is_absolute = target.starts_with(b"/");
     let depth = || {
@@ -367,6 +358,10 @@ fn link_to(job: &Job, target: &[u8], directory: i32, path: &[u8]) -> Result<Text
     };
     if names().skip(climb).any(|it| it == b"..") || climb > 0 && (is_absolute || climb > depth()?) {
         return Err(Failure::Unmapped("makes a link that may lead out of its root"));
+    }
+    // The kernel would look for the target in the root, which has no processes.
+    if names().nth(climb) == Some(b"proc") && (is_absolute || climb == depth()?) {
+        return Err(Failure::Unmapped("makes a link into /proc"));
     }
     Text::of(&[if is_absolute { &job.root } else { b"" }, target])
 }

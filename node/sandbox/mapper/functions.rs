@@ -5,8 +5,8 @@
 
 use core::sync::atomic::{AtomicUsize, Ordering};
 
-use super::calls::numbers::*;
 use super::calls::{self, Answer, Arguments, EMPTY_PATH, NOFOLLOW, status_of, write};
+use super::numbers::*;
 use super::objects::Object;
 use super::sys::{AT_FDCWD, EINVAL, Failure, call, text_at};
 use super::{decline, job};

@@ -13,6 +13,8 @@ mod calls;
 mod functions;
 mod libraries;
 mod memory;
+mod names;
+mod numbers;
 mod objects;
 mod paths;
 mod programs;
@@ -20,9 +22,10 @@ mod sys;
 
 use core::cell::UnsafeCell;
 
-use calls::numbers::{EXIT_GROUP, KILL, SYMLINK};
+use names::{DECLINED, ROOT, STARTED};
+use numbers::{EXIT_GROUP, KILL, SYMLINK};
 use objects::Object;
-use paths::{DECLINED, Job, ROOT, STARTED};
+use paths::Job;
 use sys::{Failure, File, Text, call, parent_of, text_at};
 
 /// Flag with which the loader asks for a library before it has searched any directory.

@@ -3,22 +3,9 @@
 //! The directory of a job has its `root`, this library, and the files through which it reports. An absolute link in the
 //! root begins with the path of the root, so that the kernel follows it correctly. Only `..` has to be resolved here.
 
+use super::names::LOADED;
+use super::numbers::{GETCWD, GETPID};
 use super::sys::{AT_FDCWD, EINVAL, Failure, File, Text, call, parent_of, read_link};
-
-/// Name of the root in the directory of a job.
-pub(crate) const ROOT: &str = "root";
-/// Name of this library there.
-pub(crate) const LIBRARY: &str = "mapper.so";
-/// Name of the link whose text is the reason why the job is declined.
-pub(crate) const DECLINED: &str = "declined";
-/// Name of the file with a line for each program and library that the job has loaded.
-pub(crate) const LOADED: &str = "loaded";
-/// Lines of that file before each start of a program, and once the library is in it.
-pub(crate) const STARTING: &str = "+";
-pub(crate) const STARTED: &str = "-";
-
-const GETPID: usize = 39;
-const GETCWD: usize = 79;
 
 const ENOENT: Failure = Failure::Errno(2);
 const ELOOP: Failure = Failure::Errno(40);
@@ -27,8 +14,7 @@ const ELOOP: Failure = Failure::Errno(40);
 const LINKS_MAX: usize = 40;
 
 /// Entries of a process in `/proc` that say nothing about the machine.
-const OF_PROCESS: [&[u8]; 8] =
-    [b"", b"auxv", b"fd", b"maps", b"stat", b"statm", b"status", b"task"];
+const OF_PROCESS: [&[u8]; 7] = [b"", b"auxv", b"fd", b"maps", b"stat", b"statm", b"status"];
 
 /// Those that runtimes look at for their limits, and can do without.
 const OF_LIMITS: [&[u8]; 4] = [b"cgroup", b"limits", b"mountinfo", b"mounts"];
@@ -155,6 +141,11 @@ pub(crate) fn steps(path: &[u8]) -> impl Iterator<Item = (&[u8], usize)> {
         *start += step.len() + 1;
         Some((step, *start - 1))
     })
+}
+
+/// Returns the components of a path that lead somewhere.
+pub(crate) fn names_in(path: &[u8]) -> impl Iterator<Item = &[u8]> {
+    steps(path).map(|(step, _)| step).filter(|it| !matches!(*it, b"" | b"."))
 }
 
 pub(crate) fn decimal(number: usize) -> Text {

@@ -2,12 +2,10 @@
 
 use core::convert::Infallible;
 
-use super::paths::{Job, LIBRARY, STARTED, STARTING};
+use super::names::{LIBRARY, STARTED, STARTING};
+use super::numbers::{EXECVE, FACCESSAT, MMAP};
+use super::paths::Job;
 use super::sys::{AT_FDCWD, EACCES, Failure, File, Text, call, number, text_at};
-
-const MMAP: usize = 9;
-const EXECVE: usize = 59;
-const FACCESSAT: usize = 269;
 
 const ENOEXEC: Failure = Failure::Errno(8);
 const X_OK: usize = 1;

@@ -1,5 +1,7 @@
 //! System calls of x86-64 without libc, and texts without a heap.
 
+use super::numbers::{CLOSE, OPENAT, PREAD, READLINKAT, WRITE};
+
 /// Longest path, with its terminating zero. The kernel allows more, but a child of posix_spawn(3) has a stack of 32 KiB.
 const PATH_BYTES: usize = 768;
 
@@ -8,12 +10,6 @@ pub(crate) const AT_FDCWD: i32 = -100;
 pub(crate) const EACCES: Failure = Failure::Errno(13);
 pub(crate) const EINVAL: Failure = Failure::Errno(22);
 const TOO_LONG: Failure = Failure::Unmapped("uses a very long path");
-
-const WRITE: usize = 1;
-const CLOSE: usize = 3;
-const PREAD: usize = 17;
-const OPENAT: usize = 257;
-const READLINKAT: usize = 267;
 
 const O_CLOEXEC: usize = 0o2_000_000;
 /// `O_WRONLY`, `O_CREAT` and `O_APPEND`.

@@ -13,15 +13,10 @@ use rustix::fs::{AtFlags, CWD, Timespec, Timestamps};
 use rustix::io::Errno;
 
 use super::code;
+use super::names::{DECLINED, LIBRARY, LOADED, ROOT, STARTED, STARTING};
 use crate::engine::init::rootfs;
 use crate::engine::ipc::{EntrySpec, SandboxSpec, Step, StepError};
 use crate::engine::merged::{self, COPY_BYTES_MAX, Item, Merged, PARENT, Unprotected};
-
-// `mapper/paths.rs` has the same names.
-const ROOT: &str = "root";
-const LIBRARY: &str = "mapper.so";
-pub(super) const DECLINED: &str = "declined";
-const LOADED: &str = "loaded";
 
 #[cfg(target_arch = "x86_64")]
 const MAPPER: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/mapper.so"));
@@ -148,7 +143,7 @@ impl JobDirectory {
             code::check(file)
                 .map_err(|what| format!("loads {}, which {what}", shown(file).display()))?;
         }
-        if count("+") != count("-") {
+        if count(STARTING) != count(STARTED) {
             return Err(
                 "ends a program while that starts, or has a loader that refuses the mapper"
                     .to_owned(),

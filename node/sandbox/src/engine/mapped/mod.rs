@@ -10,6 +10,8 @@
 
 mod code;
 mod directory;
+#[path = "../../../mapper/names.rs"]
+mod names;
 mod start;
 
 use std::os::fd::{AsFd, OwnedFd};

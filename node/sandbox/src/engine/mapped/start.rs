@@ -13,6 +13,9 @@ use crate::engine::ipc::{Step, StepError};
 #[path = "../../../mapper"]
 #[allow(dead_code)] // The library uses the rest.
 mod mapper {
+    use super::super::names;
+
+    mod numbers;
     pub(super) mod paths;
     pub(super) mod programs;
     pub(super) mod sys;
@@ -32,7 +35,7 @@ pub(super) fn exec(root: &str, path: &CStr, words: &[CString], variables: &[CStr
     match failure {
         Failure::Errno(number) => Errno::from_raw_os_error(number),
         Failure::Unmapped(what) => {
-            let link = Path::new(root).with_file_name(super::directory::DECLINED);
+            let link = Path::new(root).with_file_name(super::names::DECLINED);
             // If that fails, the job fails, and its requester runs it again.
             let _ = std::os::unix::fs::symlink(what, link);
             Errno::NOEXEC
