@@ -98,7 +98,7 @@ fn words() -> Vec<OsString> {
     let words: Vec<OsString> = std::env::args_os().collect();
     // It starts the image with the command of a worker, unless the function names another one.
     let is_image = words.get(1..).is_some_and(|rest| rest == ["join", "--ephemeral"])
-        && std::env::var_os("AWS_LAMBDA_RUNTIME_API").is_some()
+        && std::env::var_os(commands::function::lambda::API_VARIABLE).is_some()
         && std::env::var_os("MESH_TICKET").is_none();
     match is_image || words.first().is_some_and(|name| Path::new(name).ends_with("bootstrap")) {
         true => vec!["mesh".into(), "function".into()],

@@ -547,7 +547,8 @@ fn notes_on(engine: &BestEngine) -> Vec<String> {
     let devices = engine.working().into_iter().flat_map(|it| it.devices().notes.iter().cloned());
     let weak = engine.isolation().filter(|it| *it < Isolation::Container);
     let weak = weak.map(|it| {
-        format!("only members that have joined with --min-isolation {it} send thunks here")
+        let weaker = if it > Isolation::Mapped { " or mapped" } else { "" };
+        format!("only members that have joined with --min-isolation {it}{weaker} send thunks here")
     });
     engine.fallback_note().or(chosen).into_iter().chain(weak).chain(devices).collect()
 }

@@ -17,7 +17,7 @@ use crate::error::CliError;
 use crate::exit;
 use crate::ui::stderr;
 
-pub(super) const API_VARIABLE: &str = "AWS_LAMBDA_RUNTIME_API";
+pub(crate) const API_VARIABLE: &str = "AWS_LAMBDA_RUNTIME_API";
 
 pub(super) async fn serve(termination: Termination) -> Result<(), CliError> {
     let api = std::env::var(API_VARIABLE).map_err(|_| {

@@ -6,7 +6,7 @@
 
 mod deadline;
 mod http;
-mod lambda;
+pub(crate) mod lambda;
 mod wrapped;
 
 use std::fmt::Display;
