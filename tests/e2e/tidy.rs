@@ -181,6 +181,19 @@ fn source_files_are_short() {
     }
 }
 
+/// `cargo install --git` looks at every manifest, also outside of the workspace, and refuses to choose.
+#[test]
+fn only_one_package_has_a_program() {
+    let manifests = files().into_iter().filter(|it| it.ends_with("Cargo.toml"));
+    let has_program = |manifest: &PathBuf| {
+        read(manifest).unwrap().contains("[[bin]]")
+            || ["src/main.rs", "src/bin"]
+                .iter()
+                .any(|it| root().join(manifest).with_file_name(it).exists())
+    };
+    assert_eq!(Vec::from_iter(manifests.filter(has_program)), [Path::new("cli/Cargo.toml")]);
+}
+
 #[test]
 fn the_root_has_only_known_entries() {
     let entries = fs::read_dir(root()).unwrap().map(|entry| entry.unwrap().file_name());
