@@ -527,5 +527,7 @@ def test_commands(tmp_path, monkeypatch):
 def test_a_wrong_program_is_named(monkeypatch):
     monkeypatch.setenv("MESH", "")
     monkeypatch.setenv("PATH", os.path.dirname(sys.executable))
+    # The user may have installed mesh in ~/.local/bin, where it is found without PATH.
+    monkeypatch.setattr("mesh._program._scripts", lambda: os.path.dirname(sys.executable))
     with pytest.raises(mesh.Error, match="not in PATH"):
         list(mesh.map(str, [1]))

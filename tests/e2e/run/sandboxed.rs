@@ -562,7 +562,8 @@ fn a_command_always_sees_the_same_attributes_of_its_inputs() {
     let script =
         "tar cf - . | cksum; ls -lnR --time-style=full-iso; find -printf '%p %T@ %U %G %m\\n'";
     let look = |home: &Path, user: Option<u32>| {
-        let mut command = Command::new(binary());
+        // Other users may have no access to the directory of the build.
+        let mut command = Command::new(user.map_or(binary(), |_| home.join("mesh")));
         command.args([
             "run",
             "-q",
@@ -601,6 +602,7 @@ fn a_command_always_sees_the_same_attributes_of_its_inputs() {
     }
     fs::set_permissions(site.path(), fs::Permissions::from_mode(0o755)).unwrap();
     std::os::unix::fs::chown(home.path(), Some(NOBODY), Some(NOBODY)).unwrap();
+    fs::copy(binary(), home.path().join("mesh")).unwrap();
     assert_eq!(look(home.path(), Some(NOBODY)), first);
 }
 

@@ -70,7 +70,18 @@ pub(crate) fn variables() -> Vec<(&'static str, String)> {
 fn a_link_by_rustc_without_a_wrapper() {
     let trial = Trial::script("rustc -O main.rs && ./main").file("main.rs", "fn main() {}\n");
     let trial = variables().iter().fold(trial, |trial, (name, value)| trial.set(name, value));
-    trial.needs("rustc").except(&[NoThunks, Local("rust-lld")]).check(BuildMode::Lazy);
+    let exceptions = [NoThunks, Local("rust-lld")];
+    let exceptions = if links_with_its_own_lld() { &exceptions[..] } else { &[] };
+    trial.needs("rustc").except(exceptions).check(BuildMode::Lazy);
+}
+
+/// The rustc of rustup does so on x86-64, and that of Debian does not.
+fn links_with_its_own_lld() -> bool {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("main.rs"), "fn main() {}").unwrap();
+    let mut rustc = std::process::Command::new("rustc");
+    let printed = rustc.args(["--print=link-args", "main.rs"]).current_dir(&directory).output();
+    printed.is_ok_and(|it| String::from_utf8_lossy(&it.stdout).contains("gcc-ld"))
 }
 
 /// Calls of Cargo wait for their tools in both modes, so that one is enough.
