@@ -236,12 +236,12 @@ unsafe fn open(job: &Job, [directory, path, flags, mode, ..]: Arguments) -> Answ
     // SAFETY: the caller ensures the conditions of openat(2).
     unsafe {
         let given = given(path)?;
-        let mut names = names_in(given).filter(|_| given.starts_with(b"/"));
+        let path = job.map(directory as i32, given)?;
         // Relative paths from the directory of a process would lead to its root on the machine.
-        if names.next() == Some(b"proc") && names.count() < 2 {
+        let is_process = path.starts_with(b"/proc/") && names_in(&path).count() == 2;
+        if is_process || matches!(given, b"/proc" | b"/proc/") {
             return Err(Failure::Unmapped("lists processes"));
         }
-        let path = job.map(directory as i32, given)?;
         match (flags & (O_WRITING | O_CREAT) != 0).then(|| status_of(directory, &path, 0)) {
             Some(Ok(found)) if flags & O_WRITING != 0 && found.is_input() => {
                 if is_protected(directory, &path) {
