@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use mesh_tests::Exception::{Local, NoThunks};
+use mesh_tests::Exception::{Local, NewInputs, NoThunks};
 use mesh_tests::{BuildMode, Trial};
 
 /// Reads a text outside of its package, and a variable when it expands a call.
@@ -71,7 +71,8 @@ fn a_link_by_rustc_without_a_wrapper() {
     let trial = Trial::script("rustc -O main.rs && ./main").file("main.rs", "fn main() {}\n");
     let trial = variables().iter().fold(trial, |trial, (name, value)| trial.set(name, value));
     let exceptions = [NoThunks, Local("rust-lld")];
-    let exceptions = if links_with_its_own_lld() { &exceptions[..] } else { &[] };
+    // Otherwise the link is a thunk, which names a file in a directory with a random name.
+    let exceptions = if links_with_its_own_lld() { &exceptions[..] } else { &[NewInputs] };
     trial.needs("rustc").except(exceptions).check(BuildMode::Lazy);
 }
 
