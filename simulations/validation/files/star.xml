@@ -14,7 +14,7 @@
     <link id="elm" bandwidth="25MBps" latency="2ms"/>
     <host_link id="oak" up="oak_UP" down="oak_DOWN"/>
     <host_link id="elm" up="elm" down="elm"/>
-    <cabinet id="shelf" prefix="s" suffix="" radical="1-3" speed="4Gf" bw="20MBps" lat="500us"/>
+    <cabinet id="rack" prefix="s" suffix="" radical="1-3" speed="4Gf" bw="20MBps" lat="500us"/>
     <backbone id="bus" bandwidth="45MBps" latency="3ms"/>
   </zone>
 </platform>
