@@ -6,6 +6,7 @@ containers, classes and objects that these name, and compares them whenever the 
 
 import contextlib
 import importlib.machinery
+import itertools
 import os
 import pathlib
 import sys
@@ -13,6 +14,9 @@ import sys
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
+
+#: Maximum number of the nested containers of a module that are compared, and of the values searched in each.
+NESTED_MAX = 32
 
 
 def places_in(module: object) -> "list[Any]":
@@ -30,7 +34,19 @@ def places_in(module: object) -> "list[Any]":
             # A proxy would answer for another object.
             with contextlib.suppress(Exception):
                 places += [it for it in [object.__getattribute__(value, "__dict__")] if type(it) is dict]
-    return places
+    return places + nested_in(places[1:])
+
+
+def nested_in(places: "list[Any]") -> "list[Any]":
+    """Returns the first containers within these, the outermost first."""
+    found, seen = list(places), set(map(id, places))
+    for place in found:
+        values = dict.values(place) if isinstance(place, dict) else place if type(place) is list else ()
+        for value in itertools.islice(values, NESTED_MAX):
+            if type(value) in (dict, list, set) and id(value) not in seen and len(found) < len(places) + NESTED_MAX:
+                seen.add(id(value))
+                found.append(value)
+    return found[len(places) :]
 
 
 def copy_of(place: "Any") -> "Any":
@@ -52,11 +68,11 @@ def has_changed(place: "Any", copy: "Any") -> bool:
         return True
     for name in {*copy, *place}:
         old, new = copy.get(name, copy), place.get(name, copy)
-        was_empty = old is copy or old is None
-        # Packages keep their counters, caches and generated functions under such names.
-        is_private = str(name).startswith("_") and (was_empty or "__" in str(name))
+        is_special = str(name).startswith("__") and str(name).endswith("__")
+        # Classes number what they generate, in an attribute that only they can read.
+        is_counter = str(name).startswith("_") and "__" in str(name) and type(old) is type(new) is int and new > old
         is_added = old is copy and "__name__" in copy and (callable(new) or type(new) is type(sys))
-        if old is not new and not is_private and not is_added:
+        if old is not new and not (is_special or is_counter or is_added):
             return True
     return False
 

@@ -44,6 +44,23 @@ def changed_by(statement: ast.stmt) -> "list[ast.expr]":
     return [it for it in places if not isinstance(it.ctx, ast.Load)]
 
 
+def first_name(part: ast.expr) -> str:
+    """Returns `a` for `a.b[1].c()`."""
+    while isinstance(part, (ast.Attribute, ast.Subscript, ast.Call)):
+        part = part.func if isinstance(part, ast.Call) else part.value
+    return getattr(part, "id", "")
+
+
+def aliases_in(statement: ast.stmt, module: object) -> "list[tuple[str, ast.expr]]":
+    """Returns the names that a statement assigns, with their values. The call of a class gives a new object."""
+    if not isinstance(statement, (ast.Assign, ast.AnnAssign)) or statement.value is None:
+        return []
+    targets = statement.targets if isinstance(statement, ast.Assign) else [statement.target]
+    called = ast.unparse(statement.value.func).rpartition(".")[2] if isinstance(statement.value, ast.Call) else None
+    names = (it.id for it in targets if isinstance(it, ast.Name))
+    return [(it, statement.value) for it in names if type(vars(module).get(it)).__name__ != called]
+
+
 def packages_changed_by(module: object) -> "list[str] | None":
     """Returns the installed packages that the import of a module changes, or an empty list if it concerns every test.
     Returns nothing if it changes no other module."""
@@ -60,12 +77,12 @@ def packages_changed_by(module: object) -> "list[str] | None":
                 origins[it.asname or it.name] = f"{'.' * statement.level}{statement.module or ''}.{it.name}"
             else:
                 origins[it.asname or it.name.partition(".")[0]] = it.name if it.asname else it.name.partition(".")[0]
+        for alias, value in aliases_in(statement, module):
+            if (first := first_name(value)) in origins:
+                origins[alias] = origins[first] + ast.unparse(value)[len(first) :]
     packages = set()
     for changed in (it for statement in statements for it in changed_by(statement)):
-        text, name = ast.unparse(changed), changed
-        while isinstance(name, (ast.Attribute, ast.Subscript, ast.Call)):
-            name = name.func if isinstance(name, ast.Call) else name.value
-        first = getattr(name, "id", "")
+        text, first = ast.unparse(changed), first_name(changed)
         if first in origins and not (origins[first] + text[len(first) :]).startswith(HARMLESS):
             packages.add(origins[first].partition(".")[0])
         elif first == text and hasattr(vars(module).get(first), "__code__"):
