@@ -77,6 +77,16 @@ fn a_program_that_remains_keeps_working_and_its_handler_ends_with_it() {
 }
 
 #[test]
+fn the_output_of_a_program_that_outlasts_a_batch_arrives() {
+    let user = user();
+    // It writes only after the end of mesh.
+    let command = "(cat ended; echo late {}) & echo now";
+    let script = format!("{{ ../mesh xargs '{command}' ::: 1; : > ended; }} | cat");
+    fs::write(user.path("script"), script).unwrap();
+    assert_eq!(user.run("mkfifo ended; sh ../script").stdout, "now\nlate 1\n");
+}
+
+#[test]
 fn a_program_that_remains_and_never_sleeps_is_noticed() {
     let user = user();
     let ran = user.run(

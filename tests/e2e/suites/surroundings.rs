@@ -194,6 +194,10 @@ fn xargs_reads_a_table_as_spreadsheets_save_it() {
         let done = run(text);
         assert!(done.code == Some(64) && done.stderr.contains("is no column"), "{done:?}");
     }
+    let words = ["xargs", "--colsep", ",", "--header", ":", "echo", "{note txt}", "::::", "runs"];
+    let done =
+        Place::with(&[("runs", "note text,year\nx,1\n")]).mesh(&MeshHome::new(), &[], &words);
+    assert!(done.code == Some(64) && done.stderr.contains("is no column"), "{done:?}");
 }
 
 #[test]
@@ -262,7 +266,12 @@ fn the_change_of_a_shared_module_reaches_the_tests_of_other_files() {
         return;
     }
     let checks = "import lib, os\nAT_IMPORT = lib.V\ndef test_early(): assert AT_IMPORT == 1\n\
-                  def test_late(): assert lib.V == 1 and 'V' not in os.environ";
+                  def test_late(): assert lib.V == 1 and 'V' not in os.environ and lib.is_usual()";
+    let library = "V, _backend = 1, None\ndef change(): globals()['V'] = 2\n\
+                   def choose(name): globals()[name] = 'other'\n\
+                   import decimal\nDEEP = {'db': {'ports': [1]}}\n\
+                   def is_usual(): return 'other' not in globals().values() \
+                   and DEEP['db']['ports'] and decimal.getcontext().prec > 5";
     for (file, change, failed) in [
         ("a/conftest.py", "import lib\nlib.V = 2", 4),
         ("z/conftest.py", "from lib import change\nif True: change()", 2),
@@ -270,9 +279,13 @@ fn the_change_of_a_shared_module_reaches_the_tests_of_other_files() {
         ("a/conftest.py", "import helper", 4),
         ("z/test_z.py", "import lib\nIT = [it.change() for it in [lib]]", 2),
         ("z/test_z.py", "import os\nos.environ['V'] = '2'", 2),
+        ("z/test_z.py", "import lib\nIT = lib.choose('_backend')", 2),
+        ("z/test_z.py", "import lib\nIT = lib.choose('_new')", 2),
+        ("z/test_z.py", "import lib\nIT = lib.DEEP['db']['ports'].pop()", 2),
+        ("z/test_z.py", "from decimal import getcontext\nit = getcontext()\nit.prec = 5", 2),
     ] {
         let place = Place::with(&[
-            ("lib.py", "V = 1\ndef change(): globals()['V'] = 2"),
+            ("lib.py", library),
             ("pytest.ini", "[pytest]\npythonpath = ."),
             ("checks", checks),
             ("helper.py", "import lib\nlib.V = 2"),

@@ -59,14 +59,15 @@ impl Copier {
         Ok(Self { pipe: copied, to, thread, unprinted, end })
     }
 
-    /// Returns the whole output, unless it was too much. `is_over` is false if a process may still write.
-    pub(crate) fn finish(self, is_over: bool) -> Result<Option<Kept>, BuildError> {
+    /// Returns the whole output, unless it was too much. `is_over` is false if a process may still write. What that
+    /// writes is printed, for a test only until mesh ends.
+    pub(crate) fn finish(self, is_over: bool, is_test: bool) -> Result<Option<Kept>, BuildError> {
         if is_over {
             let copied = self.thread.join().unwrap_or(Ok(None));
             let printed = copied.map_err(BuildError::io("the output"))?;
             return Ok(self.unprinted.map_or(printed, |kept| take(&kept)));
         }
-        if let Some(kept) = self.unprinted {
+        let kept = self.unprinted.as_deref().and_then(|kept| {
             // On a busy machine, the thread may not have read what the command itself has written.
             let is_unread =
                 |pipe: Arc<File>| rustix::io::ioctl_fionread(&*pipe).is_ok_and(|count| count > 0);
@@ -75,12 +76,12 @@ impl Copier {
                 && self.pipe.upgrade().is_some_and(is_unread)
                 && begin.elapsed() < PATIENCE
             {}
-            return Ok(take(&kept));
-        }
-        if let Some(pipe) = self.pipe.upgrade() {
+            take(kept)
+        });
+        if let Some(pipe) = self.pipe.upgrade().filter(|_| !is_test) {
             output_pump::start(&*pipe, self.to);
         }
-        Ok(None)
+        Ok(kept)
     }
 }
 

@@ -158,7 +158,7 @@ impl Recording {
         let collect = |copier: Option<Copier>, sink, start, stream: &dyn Fn() -> u64, path| match (
             copier, sink,
         ) {
-            (Some(copier), _) => copier.finish(is_over),
+            (Some(copier), _) => copier.finish(is_over, self.plan.is_test),
             (None, Sink::File) => Ok(region(path, start, stream())),
             (None, _) => Ok(Some(Kept::default())),
         };

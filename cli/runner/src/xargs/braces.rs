@@ -12,6 +12,9 @@ const UNKNOWN: &str = "% # ## +/ +. +.. +... .. ... /.. /... choose_k sshlogin h
 /// Statements of awk and sed that consist of one word.
 const STATEMENTS: [&str; 7] = ["d", "exit", "getline", "next", "p", "print", "q"];
 
+/// Maximum length of a text that is compared with the names of columns.
+const NAME_BYTES_MAX: usize = 256;
+
 /// Meaning of a pair of braces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Meaning {
@@ -123,8 +126,7 @@ impl<'a> Braces<'a> {
         !names.is_empty()
             && !name.is_empty()
             && part_of(part).is_some()
-            && (is_word && !is_statement
-                || names.iter().any(|it| it.as_bytes().eq_ignore_ascii_case(name)))
+            && (is_word && !is_statement || names.iter().any(|it| resembles(it.as_bytes(), name)))
     }
 
     /// Returns true if the braces are part of a file name, and not of a program in another language.
@@ -134,6 +136,14 @@ impl<'a> Braces<'a> {
         let mut around = before.chain(self.after.iter().take_while(is_inside));
         around.all(|byte| byte.is_ascii_alphanumeric() || b"_-./={}".contains(byte))
     }
+}
+
+/// Returns true if two names differ in no more than their case and a third of their letters.
+fn resembles(one: &[u8], other: &[u8]) -> bool {
+    let [one, other] = [one, other].map(|it| String::from_utf8_lossy(it).to_lowercase());
+    // The distance needs quadratic time.
+    one.len().max(other.len()) <= NAME_BYTES_MAX
+        && 3 * strsim::osa_distance(&one, &other) <= one.chars().count()
 }
 
 fn split_number(text: &[u8]) -> (&[u8], &[u8]) {
