@@ -140,6 +140,8 @@ class Accesses:
             self.patterns.setdefault((_absolute(arguments[2:3] and arguments[2] or "."), os.fsdecode(arguments[0])))
         elif event in ("pathlib.Path.glob", "pathlib.Path.rglob"):
             self.patterns.setdefault((_absolute(arguments[0]), "**/" * event.endswith("rglob") + str(arguments[1])))
+        elif event == "os.putenv" and arguments[0] == b"TZ":
+            self._choose_zone(os.fsdecode(arguments[1]).lstrip(":"))
         elif event in CHANGES:
             is_relative_to_cwd = arguments[CHANGES[event] :][:1] in ((), (None,), (-1,))
             path = _absolute(arguments[0]) if is_relative_to_cwd else ""
@@ -147,6 +149,12 @@ class Accesses:
                 self.missed[path] = None
             if path and event == "os.rename":
                 self._use(arguments[1], "replaced")
+
+    def _choose_zone(self, name: str) -> None:
+        """The C library takes a zone without its file for UTC, and reports nothing."""
+        path = os.path.join("/usr/share/zoneinfo", name)
+        if name.rpartition("/")[2] not in ("", "UTC", "GMT") and self._is_missing(path):
+            self.uses.setdefault(path, "sought")
 
     def _use(self, given: Any, use: str) -> None:
         path = _absolute(given)

@@ -46,6 +46,17 @@ def test_local_time_is_that_of_the_caller(zone):
     assert results[0] == results[1]
 
 
+def test_a_zone_that_a_function_chooses_is_never_taken_for_utc():
+    def hour(zone):
+        os.environ["TZ"] = zone
+        time.tzset()
+        return time.localtime(0).tm_hour
+
+    assert list(mesh.map(hour, ["JST-9", "UTC"])) == [9, 0]
+    with pytest.raises(mesh.Error, match="Asia/Tokyo"):
+        next(mesh.map(hour, ["Asia/Tokyo"]))
+
+
 @pytest.mark.parametrize(
     "search", [lambda it: glob.glob(f"{it}/*.csv"), lambda it: list(Path().rglob("*.csv")), lambda it: os.listdir()]
 )
