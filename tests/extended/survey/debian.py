@@ -58,7 +58,7 @@ SUITES = [
     *(Kind(f"pytest-{it}", OF_PYTEST, 400, runner="pytest", registry="pypi") for it in (1, 2)),
     *(Kind(f"pytest-conda-{it}", OF_PYTEST, 400, runner="pytest-conda", registry="pypi") for it in (1, 2)),
     *(Kind(f"ctest-{it}", f"^(?!.*({OTHERS})).*cmake", 600, runner="ctest") for it in (1, 2)),
-    *(Kind(f"gtest-{it}", OF_GTEST, 1000, runner="gtest") for it in (1, 2)),
+    *(Kind(f"gtest-{it}", OF_GTEST, 1700, runner="gtest") for it in (1, 2)),
     *(Kind(f"cargo-{it}", "dh-cargo", 150, runner="cargo", registry="crate") for it in (1, 2)),
 ]
 SIZE_KIB_MIN = 25
