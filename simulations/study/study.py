@@ -1,4 +1,4 @@
-"""Simulates the scenarios beside this file, and writes the tables and figures of docs/simulator/study.md. `run.sh` starts it."""
+"""Simulates the scenarios beside this file, and writes the tables and figures of the study. `run.sh` starts it."""
 
 from __future__ import annotations
 
