@@ -194,6 +194,10 @@ fn xargs_reads_a_table_as_spreadsheets_save_it() {
         let done = run(text);
         assert!(done.code == Some(64) && done.stderr.contains("is no column"), "{done:?}");
     }
+    // A statement of awk is no misspelt column.
+    let words = ["xargs", "--colsep", ",", "--header", ":", "echo", "{next}{text}", "::::", "runs"];
+    let done = Place::with(&[("runs", "text\nx\n")]).mesh(&MeshHome::new(), &[], &words);
+    assert_eq!(done.stdout, "{next}x\n", "{done:?}");
     let words = ["xargs", "--colsep", ",", "--header", ":", "echo", "{note txt}", "::::", "runs"];
     let done =
         Place::with(&[("runs", "note text,year\nx,1\n")]).mesh(&MeshHome::new(), &[], &words);

@@ -123,10 +123,14 @@ impl<'a> Braces<'a> {
             .iter()
             .all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_' || !byte.is_ascii());
         let is_statement = STATEMENTS.iter().any(|it| it.as_bytes() == name);
+        let is_meant = |it: &OsString| {
+            it.as_bytes().eq_ignore_ascii_case(name)
+                || !is_statement && resembles(it.as_bytes(), name)
+        };
         !names.is_empty()
             && !name.is_empty()
             && part_of(part).is_some()
-            && (is_word && !is_statement || names.iter().any(|it| resembles(it.as_bytes(), name)))
+            && (is_word && !is_statement || names.iter().any(is_meant))
     }
 
     /// Returns true if the braces are part of a file name, and not of a program in another language.
