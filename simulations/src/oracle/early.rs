@@ -18,7 +18,7 @@ use crate::workload::{ObjectId, TaskId};
 /// Time at which the inputs of a task begin to travel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) enum TransferStart {
-    /// When the lease of the task reaches its host.
+    /// The arrival of the task's lease at its host.
     #[default]
     Late,
     /// As soon as the input exists and the policy has planned the host.

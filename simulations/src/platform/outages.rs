@@ -109,8 +109,8 @@ fn find_columns(header: &[String]) -> Option<(Vec<usize>, Layout)> {
     Some((vec![node, kind.unwrap_or(node), platform.unwrap_or(node), gone.0, end.0], layout))
 }
 
-/// Parses a table of outages, or a state profile of SimGrid. `origin_s` is the time of the table at
-/// which the simulation starts.
+/// Parses a table of outages, or a state profile of SimGrid. The simulation starts at the table's
+/// time `origin_s`.
 pub(super) fn parse(text: &str, origin_s: Option<f64>, notes: &mut Notes) -> Result<Churn, String> {
     let mut layout = Layout::default();
     let table = Table::find(text, |header| {

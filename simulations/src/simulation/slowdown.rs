@@ -1,8 +1,8 @@
 //! Slowdown of jobs, and fairness between their users.
 //!
 //! The slowdown of a job is its response time, from its arrival to its end, over its run time: the
-//! time that it needs if it has the platform to itself. For a batch job this is (wait + run) / run,
-//! which Batsim calls stretch.
+//! time that it needs if it has the platform to itself. For a batch job this is (wait + run) / run.
+//! Batsim calls it stretch.
 
 use std::collections::BTreeMap;
 

@@ -25,7 +25,7 @@ const KNOWN: [&str; 11] = [
     "bw_out",
 ];
 
-/// What a `<trace>` describes.
+/// Subject of a `<trace>`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Traced {
     State,

@@ -24,7 +24,7 @@ pub(super) struct Links {
     pub(super) parents: Vec<usize>,
 }
 
-/// What makes one task of a file depend on another.
+/// Source of the dependencies between the tasks of a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Dependencies {
     /// Only the declared parents.
