@@ -397,6 +397,29 @@ fn a_frozen_guest_moves_to_another_member_after_the_grace_period() {
     let Some(worker) = NightWorker::join(requester, "1s") else { return };
     let mut guest = start_guest(requester, &[], SPIN);
     let first = guests_of(requester, 1);
+    worker.set_within_hours(false);
+    // While no other member has a core, only the end of the grace period ends the run.
+    guests_of(requester, 0);
+    wait_until("the return of the lease", || json_of(requester, "status")["put_back"] != 0);
+    other.ok(["resume"]);
+    wait_until("the thunk on the other member", || {
+        json_of(other, "status")["cores"]["others"] == 1
+    });
+    assert_ne!(guests_of(requester, 1), first);
+    assert_eq!(json_of(&worker.mesh, "status")["cores"]["held"], "outside its hours");
+    assert_eq!(json_of(requester, "status")["put_back"], 1);
+    guest.kill().unwrap();
+    guest.wait().unwrap();
+}
+
+#[test]
+fn a_frozen_guest_moves_to_an_idle_member_within_the_grace_period() {
+    let members = requester_and_worker(MeshHome::new(), &[]);
+    let (requester, other) = (members.home(0), members.home(1));
+    other.ok(["pause"]);
+    let Some(worker) = NightWorker::join(requester, "1h") else { return };
+    let mut guest = start_guest(requester, &[], SPIN);
+    let first = guests_of(requester, 1);
     other.ok(["resume"]);
     worker.set_within_hours(false);
     wait_until("the thunk on the other member", || {
@@ -404,7 +427,10 @@ fn a_frozen_guest_moves_to_another_member_after_the_grace_period() {
     });
     wait_until("the end of the first run", || guests_of(requester, 1) != first);
     assert_eq!(json_of(&worker.mesh, "status")["cores"]["held"], "outside its hours");
-    assert_eq!(json_of(requester, "status")["put_back"], 1);
+    // Either the run is put back, or a second copy replaces it: whichever is due first.
+    let status = json_of(requester, "status");
+    let count = |key| status[key].as_u64().unwrap();
+    assert_eq!(count("put_back") + count("speculated"), 1, "{status}");
     guest.kill().unwrap();
     guest.wait().unwrap();
 }
