@@ -23,10 +23,14 @@ impl<K: Ord> Changes<K> {
         }
     }
 
+    pub(crate) fn extend(&mut self, keys: impl IntoIterator<Item = K>) {
+        keys.into_iter().for_each(|key| self.insert(key));
+    }
+
     /// Inserts some keys, or all if there is no list.
     pub(crate) fn merge(&mut self, keys: Option<impl IntoIterator<Item = K>>) {
         match keys {
-            Some(keys) => keys.into_iter().for_each(|key| self.insert(key)),
+            Some(keys) => self.extend(keys),
             None => *self = Self::ALL,
         }
     }
@@ -47,9 +51,9 @@ mod tests {
     #[test]
     fn too_many_keys_stand_for_all() {
         let mut changes = Changes::default();
-        changes.merge(Some([2, 1, 2]));
+        changes.extend([2, 1, 2]);
         assert_eq!(changes.take(), Some(vec![1, 2]));
-        changes.merge(Some(0..=KEYS_MAX));
+        changes.extend(0..=KEYS_MAX);
         assert_eq!(changes.take(), None);
         assert_eq!(changes.take(), Some(Vec::new()));
     }

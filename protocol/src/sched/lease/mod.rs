@@ -549,6 +549,7 @@ impl Leases {
         self.resume_deferred(now, effects);
         self.granter.assign(&mut self.schedule, now, effects);
         self.idle.plan_check(&self.schedule.table, now);
+        self.schedule.refresh(now);
         self.schedule.check_openings(now);
     }
 

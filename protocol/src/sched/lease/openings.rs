@@ -143,7 +143,7 @@ impl Schedule {
         let volunteers = self.verifier.take_changes();
         claimants.invalidate_peers(volunteers.map(|peers| peers.into_iter().map(Some)));
         let expired = self.openings.expiries.iter().take_while(|(at, _)| *at <= now);
-        claimants.stale.merge(Some(expired.map(|(_, id)| *id)));
+        claimants.stale.extend(expired.map(|(_, id)| *id));
         let stale = claimants.stale.take();
         self.census.stale.merge(stale.as_ref().map(|ids| ids.iter().copied()));
         self.summaries.stale_holders.merge(stale.as_ref().map(|ids| ids.iter().copied()));
@@ -256,12 +256,11 @@ impl Schedule {
         self.openings.growths.first().map(|(at, _)| *at)
     }
 
-    /// Checks that no change of an opening was missed.
-    pub(super) fn check_openings(&mut self, now: Time) {
+    /// Checks after a refresh that no change of an opening was missed.
+    pub(super) fn check_openings(&self, now: Time) {
         if !self.checks_claimants() {
             return;
         }
-        self.refresh(now);
         let claimants = self.table.claimants().with_free_cores();
         let actual = claimants.map(|(id, claimant)| (*id, self.opening(now, *id, claimant)));
         debug_assert_eq!(self.openings.all, BTreeMap::from_iter(actual));

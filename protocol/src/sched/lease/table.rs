@@ -65,7 +65,7 @@ impl LeaseTable {
 
     pub(super) fn task_mut(&mut self, id: RunId) -> Option<&mut Task> {
         let task = self.tasks.get_mut(&id)?;
-        self.stale.merge(Some(task.leases.iter().copied()));
+        self.stale.extend(task.leases.iter().copied());
         Some(task)
     }
 
@@ -83,7 +83,7 @@ impl LeaseTable {
         if granted.had_copy
             && let Some(task) = self.tasks.get(&granted.run)
         {
-            self.stale.merge(Some(task.leases.iter().copied()));
+            self.stale.extend(task.leases.iter().copied());
         }
         Some(granted)
     }
@@ -96,7 +96,7 @@ impl LeaseTable {
     /// Removes a claimant. Its remaining leases are pending, and outlive it.
     pub(super) fn remove_claimant(&mut self, id: ClaimantId) {
         let leases = self.claimants.get(&id).into_iter().flat_map(|it| &it.leases);
-        self.stale.merge(Some(leases.copied()));
+        self.stale.extend(leases.copied());
         self.claimants.remove(id);
     }
 
@@ -233,7 +233,7 @@ impl LeaseTable {
             self.granted.entry(*other).and_modify(|other| other.had_copy = true);
         }
         task.leases.push(lease);
-        self.stale.merge(Some(task.leases.iter().copied()));
+        self.stale.extend(task.leases.iter().copied());
         self.ready_queues.remove(task.class, task.queue_position, task.session);
         let started = (claimant_id == ClaimantId::Own).then_some(now);
         let granted = ActiveLease {
@@ -322,7 +322,7 @@ impl LeaseTable {
         }
         if let Some(task) = self.tasks.get_mut(&granted.run) {
             task.leases.retain(|other| *other != lease);
-            self.stale.merge(Some(task.leases.iter().copied()));
+            self.stale.extend(task.leases.iter().copied());
             if claimant_id == ClaimantId::Own {
                 self.own.release(task.session, granted.cores);
             }

@@ -353,7 +353,7 @@ impl Verifier {
                 self.ahead.insert(ballot.peer);
             }
         }
-        self.volunteers.changes.merge(Some(before.symmetric_difference(&self.ahead).copied()));
+        self.volunteers.changes.extend(before.symmetric_difference(&self.ahead).copied());
         due.into_iter().map(|(_, it)| it).filter(|it| has_lease(it.lease)).collect()
     }
 
