@@ -273,6 +273,11 @@ impl History {
         self.machines.get(&machine).map(Speed).unwrap_or_default()
     }
 
+    /// Returns the speeds of all known machines.
+    pub(crate) fn speeds(&self) -> impl Iterator<Item = Speed> {
+        self.machines.0.values().map(|(_, speed)| Speed(*speed))
+    }
+
     /// Returns the fastest other machine; among equals, the one that has worked last.
     pub fn fastest(&self) -> Option<PeerId> {
         let others = self.machines.0.iter().filter(|(machine, _)| machine.is_some());

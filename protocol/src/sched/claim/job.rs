@@ -28,6 +28,8 @@ pub(super) struct Stream {
     pub(super) last_sent: Time,
     /// Since this time, the requester has had no work.
     pub(super) dry_since: Option<Time>,
+    /// Until this time, the requester is the only one that offers work for this machine.
+    pub(super) offered_until: Time,
     /// Since this time, the window has been zero, so that the stream can be closed.
     pub(super) leaving: Option<Time>,
     /// The progress that the requester received last; `None` unless it has asked for it.
@@ -48,6 +50,7 @@ impl Stream {
             is_answered: false,
             last_sent: now,
             dry_since: None,
+            offered_until: now,
             leaving: None,
             reported: None,
             resumes: false,
@@ -61,7 +64,8 @@ impl Stream {
 
     pub(super) fn lingers_until(&self) -> Option<Time> {
         let dry = self.dry_since.filter(|_| self.leases.is_empty())?;
-        Some(self.leaving.map_or(dry + limits::CLAIM_LINGER, |at| at + limits::HEARTBEAT))
+        let end = self.offered_until.max(dry + limits::CLAIM_LINGER);
+        Some(self.leaving.map_or(end, |at| at + limits::HEARTBEAT))
     }
 
     pub(super) fn deadline(&self) -> Time {

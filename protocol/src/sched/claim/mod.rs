@@ -502,6 +502,7 @@ impl Claims {
                 stream.dry_since.get_or_insert(now);
             }
         }
+        self.follow_offers(now);
         self.start_queued(now, effects);
         self.prepare_queued(now, effects);
         self.send_windows(now, effects);

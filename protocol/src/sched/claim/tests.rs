@@ -364,6 +364,32 @@ fn an_idle_claim_is_closed_after_a_while_without_losing_a_lease() {
     assert_eq!(bench.claims.load(), (0, 0));
 }
 
+/// Returns a worker whose only requester has repeated its offer for some seconds, and has had no lease for it.
+fn waiting_in_vain(seconds: u64) -> Bench {
+    let mut bench = Bench::new(1);
+    bench.offer(1).pass(limits::CLAIM_SPREAD).receive(0, FromRequester::Dry).take();
+    for _ in 0..seconds {
+        bench.offer(1).receive(0, FromRequester::Alive).pass(Span::from_s(1));
+    }
+    bench
+}
+
+#[test]
+fn an_idle_claim_stays_while_only_its_requester_offers_work() {
+    let mut bench = waiting_in_vain(100);
+    assert_eq!(bench.windows(), []);
+    bench.receive(0, FromRequester::Alive).pass(limits::OFFER_LIFE - Span::from_s(1));
+    assert_eq!(bench.windows(), [(0, 0)], "the offer has expired");
+
+    let mut bench = waiting_in_vain(10);
+    bench.handle(Input::Offer(peer(1), Offer { number: 1000, ..Offer::default() }));
+    assert_eq!(bench.pass(Span::ZERO).windows(), [(0, 0)], "the offer is withdrawn");
+
+    let mut bench = waiting_in_vain(10);
+    bench.offer(2).offer(1).pass(limits::HEARTBEAT + limits::CLAIM_SPREAD);
+    assert!(bench.take().contains(&Effect::Close(StreamId(0))), "another requester waits");
+}
+
 #[test]
 fn draining_finishes_running_jobs_in_time_and_hands_back_the_others() {
     for finishes in [true, false] {

@@ -120,6 +120,21 @@ impl Claims {
         slots.saturating_mul(own).div_ceil(own + others.sum::<u32>()).max(1)
     }
 
+    /// Keeps a stream without work open while only its requester offers any. This machine would claim again at
+    /// once, also for work that it cannot get yet: runs that wait for their workers, or copies beyond the budget.
+    pub(super) fn follow_offers(&mut self, now: Time) {
+        if self.streams.values().all(Stream::is_active) {
+            return;
+        }
+        let only = self.offer_table.only_offer(now, &self.me).filter(|_| self.free_slots() > 0);
+        for stream in self.streams.values_mut() {
+            stream.offered_until = match only {
+                Some((peer, expires)) if peer == stream.peer => expires,
+                _ => stream.offered_until.min(now),
+            };
+        }
+    }
+
     /// Schedules the search for another requester, if there is a free slot or stream for one.
     pub(super) fn plan_claim(&mut self, now: Time) {
         let idle = self.has_idle_slot();

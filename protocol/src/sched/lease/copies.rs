@@ -91,6 +91,13 @@ impl Schedule {
         Price::Probe(least.flatten())
     }
 
+    /// Returns true if an allowance pays for a copy of one of some late leases on any machine, also an unknown one.
+    pub(super) fn affords(&self, late: &Wanted, allowance: Span) -> bool {
+        let (price, history) = (self.least_price(late), self.record.history());
+        let is_affordable = |speed| price.on(speed) <= allowance;
+        is_affordable(Speed::default()) || history.speeds().any(is_affordable)
+    }
+
     /// Returns the run time that further copies may waste.
     pub(super) fn allowance(&self, now: Time) -> Span {
         let Budget { mut work, mut spent } = self.table.budget();

@@ -21,6 +21,9 @@ use crate::wire::offer::ResourceClass;
 /// Interval of the checks for late and stuck leases while slots are idle.
 pub(super) const CHECK_INTERVAL: Span = Span::from_us(limits::LEASE_STALE.us() / 2);
 
+/// Pause after a check for each lease that it has visited. It bounds the CPU time of the checks in large meshes.
+const REST_PER_LEASE: Span = Span::from_us(100);
+
 /// Maximum number of idle claimants that one check compares with all runs.
 const OVERTAKERS_MAX: usize = 8;
 
@@ -40,6 +43,8 @@ pub(super) struct IdleSlots {
     next_check: Option<Time>,
     /// Version of the table at the last check, and the time until which another check of it would find nothing new.
     steady: Option<(u64, Time)>,
+    /// End of the pause after the last check.
+    rests_until: Time,
     speculated: u64,
     moved: u64,
 }
@@ -55,6 +60,7 @@ impl IdleSlots {
             own_idle_since: None,
             next_check: None,
             steady: None,
+            rests_until: Time::ZERO,
             speculated: 0,
             moved: 0,
         }
@@ -98,7 +104,7 @@ impl IdleSlots {
 
     fn steady_until(&self, table: &LeaseTable) -> Time {
         let steady = self.steady.filter(|(version, _)| *version == table.version());
-        steady.map_or(Time::ZERO, |(_, until)| until)
+        steady.map_or(Time::ZERO, |(_, until)| until).max(self.rests_until)
     }
 
     /// Schedules a check if slots may be left after the queued thunks were granted.
@@ -185,6 +191,8 @@ impl IdleSlots {
             now + steady.filter(|_| !schedule.table.leases().is_empty()).unwrap_or_default();
         let until = schedule.next_room(now).map_or(steady, |room| room.min(steady));
         self.steady = Some((schedule.table.version(), until));
+        let rest = REST_PER_LEASE.saturating_mul(schedule.table.leases().len() as u64);
+        self.rests_until = if rest > CHECK_INTERVAL { now + rest } else { now };
     }
 
     /// Gives stuck leases, and copies of late ones, to the idle claimants in turn. Returns those that still want a slot.
@@ -246,7 +254,9 @@ impl IdleSlots {
                 schedule.table.task_mut(run).into_iter().for_each(|task| task.probed.clear());
             }
         }
-        [if copies > 0 { late } else { Wanted::default() }, stuck]
+        // An offer would make every idle member claim in vain.
+        let is_over_budget = is_budgeted && !late.is_empty() && !schedule.affords(&late, allowance);
+        [if copies > 0 && !is_over_budget { late } else { Wanted::default() }, stuck]
     }
 
     /// Copies the runs that idle slots would finish sooner, those that gain most first.

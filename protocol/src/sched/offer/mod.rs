@@ -178,6 +178,12 @@ struct Listed {
     expires: Time,
 }
 
+impl Listed {
+    fn has_work(&self, now: Time, machine: &Capabilities) -> bool {
+        self.expires > now && self.offer.ready.keys().any(|class| class.may_fit(machine))
+    }
+}
+
 #[derive(Debug)]
 struct Backoff {
     until: Time,
@@ -230,10 +236,8 @@ impl OfferTable {
     ) -> Option<PeerId> {
         let mut able: Vec<(&PeerId, &Listed, Span)> = Vec::new();
         for (peer, listed) in &self.offers {
-            let fits = |class: &ResourceClass| class.may_fit(machine);
             let backing_off = self.backoffs.get(peer).is_some_and(|left| left.until > now);
-            let live = listed.expires > now && !backing_off && !attached.contains(peer);
-            if live && listed.offer.ready.keys().any(fits) {
+            if !backing_off && !attached.contains(peer) && listed.has_work(now, machine) {
                 able.push((peer, listed, self.served.get(peer).copied().unwrap_or_default()));
             }
         }
@@ -247,6 +251,13 @@ impl OfferTable {
             (held(&listed.offer), Reverse(served), random.bits(), *peer)
         });
         ranked.max().map(|(_, _, _, peer)| peer)
+    }
+
+    /// Returns the requester with work for this machine and the end of its offer, if there is exactly one.
+    pub(crate) fn only_offer(&self, now: Time, machine: &Capabilities) -> Option<(PeerId, Time)> {
+        let mut offers = self.offers.iter().filter(|(_, listed)| listed.has_work(now, machine));
+        let (peer, listed) = offers.next()?;
+        offers.next().is_none().then_some((*peer, listed.expires))
     }
 
     /// Returns the trees in a requester's offer that this machine has.
