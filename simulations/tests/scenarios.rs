@@ -272,6 +272,9 @@ fn a_burst_rents_functions_as_far_as_they_pay_and_the_budget_lasts() {
     let all = run("burst", &[]);
     assert!(all.makespan_s < 36.0 && (1850.0..2300.0).contains(&all.burst_core_s), "{all:?}");
     assert_eq!(run("burst", &["workload.tasks=8"]).burst_core_s, 0.0);
+    let too_small = ["workload.tasks=1", "workload.memory=1 MB", "platform.hosts.0.memory=1"];
+    let alone = run("burst", &[&too_small[..], &["horizon=100"]].concat());
+    assert!(alone.unfinished_tasks == 0 && alone.burst_core_s > 0.0, "{alone:?}");
     let priced = run("burst", &["workload.tasks=100"]);
     let free = run("burst", &["workload.tasks=100", "platform.hosts.1.burst.priced=false"]);
     assert!(

@@ -68,7 +68,7 @@ impl MeshSim<'_> {
             let mut backlog = leases.backlog(time);
             for (peer, held, _, slots) in leases.claimants() {
                 let Some(worker) = burst.workers.get_mut(&host_of(peer)) else { continue };
-                backlog.slots -= slots;
+                backlog.slots = backlog.slots.saturating_sub(slots);
                 if leases.scores().get(Some(peer)).is_some_and(|it| it.succeeded > 0) {
                     inputs.push(Input::Delivered(worker.id));
                 }

@@ -111,7 +111,7 @@ impl Leases {
         self.schedule.table.lease(lease).map(|granted| &granted.kept)
     }
 
-    /// Returns the unfinished work, and the slots of all claimants.
+    /// Returns the unfinished work, and the slots of the claimants that can run some of it.
     pub fn backlog(&self, now: Time) -> Backlog {
         // Until a thunk of a kind has ended, the longest run so far is all that is known.
         let started =
@@ -121,7 +121,11 @@ impl Leases {
             let times = self.schedule.record.run_times().get(task.kind);
             if times.runs == 0 { unknown } else { times.mean }
         });
-        let members = self.schedule.table.claimants().values();
+        let tasks = self.schedule.table.tasks().values().take(SAMPLE);
+        let classes = BTreeSet::from_iter(tasks.map(|task| task.class));
+        let members = self.schedule.table.claimants().values().filter(|claimant| {
+            classes.is_empty() || classes.iter().any(|class| class.fits(&claimant.capabilities))
+        });
         Backlog {
             thunks: self.schedule.table.tasks().len() as u64,
             run_time: sample.sum::<Span>()
