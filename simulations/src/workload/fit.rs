@@ -38,9 +38,8 @@ impl Workload {
             return refuse("speed profiles");
         }
         let routes = platform.simgrid.routes.as_ref().filter(|_| !self.is_batch());
-        let warnings = routes.map(|routes| routes.warnings()).unwrap_or_default();
-        if !warnings.is_empty() && (is_protocol || self.has_data()) {
-            warnings.iter().for_each(|warning| root.warn("platform", warning));
+        if let Some(routes) = routes.filter(|_| is_protocol || self.has_data()) {
+            routes.warnings().iter().for_each(|warning| root.warn("platform", warning));
         }
         Ok(())
     }
