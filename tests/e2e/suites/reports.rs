@@ -94,6 +94,22 @@ fn tests_see_the_session_here_and_on_other_members() {
     assert_eq!(["1", "2"].map(|id| in_window(id).ran().len()), [0, 0]);
 }
 
+#[test]
+fn a_variable_of_the_terminal_counts_for_the_test_that_reads_it() {
+    let (Some(project), mesh) = (with_pytest(), MeshHome::new()) else { return };
+    project.edit(
+        "mkdir own; cd own; echo '[pytest]' > pytest.ini; echo 'def test_b(): pass' > test_b.py; \
+         printf 'import os\\ndef test_a(): assert os.getenv(\"TERM_PROGRAM\") != \"new\"' > test_a.py",
+    );
+    let steps = [("old", "1", 2, 0), ("old", "2", 0, 0), ("new", "3", 1, 1), ("other", "4", 1, 0)];
+    for (program, window, ran, failed) in steps {
+        let terminal = [("TERM_PROGRAM", program), ("WINDOWID", window)];
+        let done = test_with(&project, &mesh, "-C own --local pytest", &terminal);
+        let counts = (done.ran().len(), done.names("verdict", "failed").len());
+        assert_eq!(counts, (ran, failed), "{terminal:?}");
+    }
+}
+
 /// Returns a project in which each of two files of tests covers a part of `lib.py`.
 fn two_files() -> Option<Project> {
     let project = with_pytest()?;

@@ -49,6 +49,11 @@ impl VariableFingerprints {
         Self(variables.collect())
     }
 
+    /// Returns the digest of a variable, if it is set.
+    pub fn get(&self, name: &str) -> Option<&String> {
+        self.0.get(name)
+    }
+
     /// Returns the variables that are new, gone or different since an earlier environment.
     pub fn since(&self, earlier: &Self) -> ChangedVariables {
         let names = self.0.keys().chain(earlier.0.keys());

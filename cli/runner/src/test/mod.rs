@@ -421,6 +421,7 @@ impl Run<'_> {
                 part,
                 inputs,
                 has_lasting_reason,
+                session: Default::default(),
             };
             let Attempts { runs, failures, .. } = *run.add(at, last);
             ended.push((at, runs));

@@ -137,6 +137,7 @@ impl Run<'_> {
                 member: member.clone(),
                 part: None,
                 has_lasting_reason: false,
+                session: Default::default(),
                 inputs: inputs.clone(),
             };
             run.record.add(name.clone(), last);

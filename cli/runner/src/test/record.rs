@@ -53,6 +53,9 @@ pub(super) struct Record {
     pub(super) shared: BTreeSet<String>,
     /// [Earlier states](super::history), the latest first.
     pub(super) earlier: Vec<Self>,
+    /// The variables of the session in this call.
+    #[serde(skip)]
+    session: VariableFingerprints,
     /// Its state before this call.
     #[serde(skip)]
     before: Option<Box<Self>>,
@@ -84,6 +87,9 @@ pub(super) struct LastRun {
     /// That reason [lasts](Rerun::is_lasting). Its stored text does not tell.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_lasting_reason: bool,
+    /// The variables of the session for which it has looked, with the fingerprints of those that were set.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) session: BTreeMap<String, Option<String>>,
 }
 
 impl Record {
@@ -103,7 +109,10 @@ impl Record {
         record =
             Self { key: Some(name), earlier, before: Some(Box::new(record.clone())), ..record };
         let mut command = listing.clone();
-        // A verdict holds in each window. It depends only on whether the services of a session are there.
+        let mut session = listing.environment.clone();
+        session.retain(|name, _| is_of_session(&name.to_string_lossy()));
+        record.session = VariableFingerprints::of(&session);
+        // Unless a test is seen to read them, it depends only on whether the services of a session are there.
         command.environment.retain(|name, value| {
             let name = name.to_string_lossy();
             if !is_of_session(&name) || listing.named_variables.iter().any(|it| *it == name) {
@@ -168,8 +177,10 @@ impl Record {
             None => Some(Reason::New),
             Some(run) if run.verdict == Verdict::Failed && !keeps_failures => Some(Reason::Failed),
             Some(LastRun { inputs: Err(reason), .. }) => Some(Reason::Doubt(reason.to_string())),
-            Some(LastRun { inputs: Ok(inputs), .. }) => {
-                checker.changed(inputs).map(|input| Reason::Changed(input.to_string()))
+            Some(LastRun { inputs: Ok(inputs), session, .. }) => {
+                let other = session.iter().find(|(name, it)| self.session.get(name) != it.as_ref());
+                let variable = other.map(|(name, _)| format!("the variable {name} has changed"));
+                variable.or_else(|| Some(checker.changed(inputs)?.to_string())).map(Reason::Changed)
             }
         }
     }
@@ -209,14 +220,28 @@ impl Record {
         if !is_listed_anew && self.ran.is_empty() && self.recalled.is_empty() {
             return Ok(());
         }
+        self.note_session(store);
         let ran = self.ran.iter().map(|name| (name, is_shared));
         for (name, is_shared) in self.recalled.iter().map(|(name, it)| (name, *it)).chain(ran) {
             self.shared.remove(name);
             self.shared.extend(is_shared.then(|| name.clone()));
         }
-        self.shared.retain(|name| self.runs.contains_key(name));
+        let is_general = |run: &LastRun| run.session.values().all(Option::is_none);
+        self.shared.retain(|name| self.runs.get(name).is_some_and(is_general));
         self.keep_earlier(*before, store);
         self.save(store)
+    }
+
+    /// Notes which variables of the session the runs of this call have read.
+    fn note_session(&mut self, store: &Store) {
+        let mut known = BTreeMap::new();
+        for (_, run) in self.runs.iter_mut().filter(|(name, _)| self.ran.contains(*name)) {
+            let Ok(inputs) = run.inputs else { continue };
+            run.session.clone_from(known.entry(inputs).or_insert_with(|| {
+                let read = inputs.traces(store).missed.into_iter().filter(|it| is_of_session(it));
+                read.map(|name| (name.clone(), self.session.get(&name).cloned())).collect()
+            }));
+        }
     }
 
     pub(super) fn save(&self, store: &Store) -> Result<(), BuildError> {

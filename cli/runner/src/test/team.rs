@@ -104,6 +104,7 @@ impl SharedSuite<'_> {
                         output: String::new(),
                         part: None,
                         has_lasting_reason: false,
+                        session: Default::default(),
                         member: Some(found.member),
                         inputs: Ok(found.inputs),
                     };
