@@ -194,6 +194,8 @@ fn xargs_reads_a_table_as_spreadsheets_save_it() {
         let done = run(text);
         assert!(done.code == Some(64) && done.stderr.contains("is no column"), "{done:?}");
     }
+    let done = run("city,year,city\nParis,2020,Rome\n");
+    assert!(done.code == Some(64) && done.stderr.contains("several columns"), "{done:?}");
     // A statement of awk is no misspelt column.
     let words = ["xargs", "--colsep", ",", "--header", ":", "echo", "{next}{text}", "::::", "runs"];
     let done = Place::with(&[("runs", "text\nx\n")]).mesh(&MeshHome::new(), &[], &words);

@@ -62,6 +62,9 @@ impl<'a> Braces<'a> {
             if let Some(part) = self.inner.strip_prefix(name.as_bytes()).and_then(part_of) {
                 return match self.before.ends_with(b"$") {
                     true => Meaning::Refused("after $ may be a column or a variable of a shell"),
+                    false if names.iter().filter(|it| *it == name).count() > 1 => {
+                        Meaning::Refused("names several columns of the header; use a number")
+                    }
                     false => Meaning::Item(Some(position), part),
                 };
             }
