@@ -10,6 +10,7 @@ import linecache
 import os
 import pickle
 import re
+import shutil
 import sys
 import types
 import warnings
@@ -238,7 +239,10 @@ class TravelFunction:
         except Exception:
             # Its class cannot be built from what the exception contains. The message has its text.
             pass
-        error.__cause__ = RemoteTraceback(f"\n{text}\n{label} raised this exception.")
+        text = f"\n{text}\n{label} raised this exception."
+        if isinstance(error, FileNotFoundError) and isinstance(error.filename, str) and shutil.which(error.filename):
+            text += f" To start that program, add programs=[{error.filename!r}]."
+        error.__cause__ = RemoteTraceback(text)
         return error
 
     def load_error(self, chain: Sequence[Any]) -> Error:

@@ -301,6 +301,16 @@ def test_a_module_keeps_what_the_program_set(tmp_path, monkeypatch):
     assert list(mesh.map(configured, [0], variables={"GREETING": "hello"})) == [(5, "more", "hello", None)]
 
 
+def test_the_error_for_a_missing_program_names_the_option():
+    def output(command):
+        return os.popen(command).read()
+
+    with pytest.raises(FileNotFoundError) as raised:
+        list(mesh.map(output, ["echo hello"]))
+    assert "add programs=['/bin/sh']" in str(raised.value.__cause__)
+    assert list(mesh.map(output, ["echo hello"], programs=["/bin/sh"])) == ["hello\n"]
+
+
 def test_numerical_libraries_use_one_thread():
     def threads(**variables):
         return next(mesh.map(os.getenv, ["OMP_NUM_THREADS"], variables=variables))
