@@ -210,6 +210,23 @@ fn a_sweep_writes_its_table_although_cells_fail_or_reach_the_horizon() {
     }
 }
 
+/// `study/office.sh` has recorded these builds. The order of the claims decides much, so one seed says little.
+#[test]
+fn recorded_builds_of_the_office_replay_within_a_tenth() {
+    for name in ["full", "edit-20", "edit-4"] {
+        let file = format!("scenarios/traces/office/{name}-again.json");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
+        let replay =
+            Replay { hosts: 0, bandwidth: "1 Gbit/s", latency: "1 ms", policy: "critical-path" };
+        let (document, trace) =
+            replay.measured(&path, Measured { bandwidth: true, latency: true }).unwrap();
+        let scenario = Scenario::read(&document).unwrap();
+        let total: f64 = (1..=10).map(|seed| scenario.run(seed).unwrap().summary.makespan_s).sum();
+        let ratio = total / 10.0 / trace.recorded().makespan_s;
+        assert!((0.9..1.1).contains(&ratio), "{name}: {ratio}");
+    }
+}
+
 /// `study/replays.sh` has recorded these runs of real nodes.
 #[test]
 fn recorded_meshes_replay_on_their_machines_within_a_tenth() {

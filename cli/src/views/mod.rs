@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mesh_events::{Event, Events};
+use mesh_node::leasing::saved_history;
 use mesh_protocol::name::ThunkName;
 use mesh_store::Store;
 use parking_lot::Mutex;
@@ -23,6 +24,7 @@ use self::sent::{Sent, SentLedger};
 use self::timeline::{TimelineWriter, Totals};
 use self::trace::Trace;
 use crate::args::WorkArgs;
+use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
 use crate::record::{Entry, Record, Setting, Summary, Unit};
@@ -95,7 +97,10 @@ impl Account {
             idle_read: None,
             closed: None,
             timeline: None,
-            trace: args.trace.clone().map(|path| (path, Trace::new(now, setting.slots))),
+            trace: args.trace.clone().map(|path| {
+                let history = home::directory().map(|home| saved_history(&home));
+                (path, Trace::new(now, setting.slots, history.unwrap_or_default()))
+            }),
             report: args.report.clone().map(|path| {
                 (path, if args.local == Some(true) { Traffic::default() } else { Traffic::now() })
             }),

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use mesh_protocol::name::{ThunkName, ValueName};
+use mesh_protocol::sched::estimate::Kind;
+use mesh_protocol::sched::history::{History, Step};
 use mesh_protocol::thunk::{InputMode, OutputObject, Source, Thunk};
 use mesh_protocol::tree::{Tree, TreeEntry};
 use mesh_store::Store;
@@ -41,6 +43,9 @@ const NAME_CHARS: usize = 80;
 pub(crate) struct Trace {
     began: Instant,
     slots: u32,
+    /// What the node knew at the start, and the speed that this gives each machine, by its number.
+    history: History,
+    speeds_permille: BTreeMap<usize, u64>,
     /// Ids of the other machines, in the order of their first runs, and the names that are known.
     members: Vec<String>,
     names: BTreeMap<String, String>,
@@ -138,10 +143,12 @@ impl TraceEvent {
 }
 
 impl Trace {
-    pub(crate) fn new(began: Instant, slots: u32) -> Self {
+    pub(crate) fn new(began: Instant, slots: u32, history: History) -> Self {
         Self {
             began,
             slots,
+            speeds_permille: BTreeMap::from([(HERE, history.speed(None).permille())]),
+            history,
             ended: Vec::new(),
             objects: Objects::default(),
             trees: BTreeSet::new(),
@@ -187,6 +194,9 @@ impl Trace {
         }
         let pid =
             run.member().map_or(HERE, |member| HERE + 1 + position(&mut self.members, member));
+        if run.peer.is_some() {
+            self.speeds_permille.insert(pid, self.history.speed(run.peer).permille());
+        }
         let [ready, begin, end] =
             [run.ready, run.time.start, run.time.end].map(|at| self.micros(at));
         let lease = run.lease.map(|(reported, times)| Lease::new(self.micros(reported), times));
@@ -215,6 +225,9 @@ impl Trace {
         let cores = thunk.spec().limits.cpus;
         let mut args =
             json!({ "thunk": name, "cores": cores, "inputs": inputs, "succeeded": false });
+        if self.history.remembered(Step::of(thunk, Kind::of(thunk))).is_some() {
+            args["remembered"] = json!(true);
+        }
         match end {
             RunEnd::Finished { usage, has_succeeded, outputs } => {
                 args["outputs"] = outputs.iter().map(|output| self.output_number(output)).collect();
@@ -291,6 +304,7 @@ impl Trace {
             "otherData": {
                 "schema": SCHEMA,
                 "slots": self.slots,
+                "speeds_permille": self.speeds_permille,
                 "objects": self.objects.names,
                 "trees": self.contents,
             },

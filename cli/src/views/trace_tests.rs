@@ -21,7 +21,7 @@ struct Traced(Record, Trace);
 
 impl Traced {
     fn new(began: Instant, slots: u32) -> Self {
-        Self(Record::new(began, BUILD), Trace::new(began, slots))
+        Self(Record::new(began, BUILD), Trace::new(began, slots, History::default()))
     }
 
     fn add(&mut self, now: Instant, event: Event) {

@@ -70,6 +70,7 @@ pub(crate) use self::oversight::Oversight;
 use self::oversight::VolunteerEvent;
 pub use self::queries::Environments;
 use self::queries::Queries;
+pub use self::run_times::saved_history;
 pub(crate) use self::sign::peer_of;
 pub use self::sign::{Signer, Verifier};
 pub(crate) use self::steps::Steps;

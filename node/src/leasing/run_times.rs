@@ -1,7 +1,7 @@
 //! The file in which a node keeps its [`History`] of run times. It has only estimates, so a node can do without it.
 
 use std::io::{self, ErrorKind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +19,15 @@ pub(super) const RUN_TIMES_FILE: &str = "scheduler/run-times";
 /// Time between two writes while builds run.
 const SAVE_EVERY: Duration = Duration::from_secs(60);
 
+/// Returns the history that the node of a home has saved last. Without a readable one, it is empty.
+pub fn saved_history(home: &Path) -> History {
+    read(&home.join(RUN_TIMES_FILE)).unwrap_or_default()
+}
+
+fn read(path: &Path) -> io::Result<History> {
+    History::decode(&files::read(path, History::FORMAT.bytes_max)?).map_err(io::Error::other)
+}
+
 pub(super) struct RunTimesFile {
     path: PathBuf,
     /// Number of runs in the history that was last handed to a writer, and the time of that.
@@ -32,9 +41,7 @@ impl RunTimesFile {
     pub(super) fn open(path: PathBuf) -> (Self, History) {
         // Such files are small, and the next start tries again.
         let _ = path.parent().map(remove_unfinished_in);
-        let read = files::read(&path, History::FORMAT.bytes_max)
-            .and_then(|bytes| History::decode(&bytes).map_err(io::Error::other));
-        let history = read.unwrap_or_else(|error| {
+        let history = read(&path).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
                 tracing::warn!(%error, path = %path.display(), "run times are measured anew");
             }

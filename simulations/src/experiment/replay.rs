@@ -38,7 +38,7 @@ impl Replay<'_> {
     ///
     /// The scenario has the machines of the recording, and the additional ones. The machine that
     /// recorded the build has every source; the others start with empty caches. All have the same
-    /// speed and the same sandbox start time. Additional machines have the cores of the first
+    /// sandbox start time. Additional machines have the cores and the speed of the first
     /// machine that executed runs.
     pub fn document(&self, trace: &Path) -> Result<(Document, RecordedBuild), ConfigError> {
         let (document, trace) =
@@ -62,12 +62,12 @@ impl Replay<'_> {
             download: mesh.download.filter(|_| measured.bandwidth),
             ..mesh.clone()
         };
-        let text = self.text(file, &trace.recorded(), &mesh);
+        let text = self.text(file, &trace, &mesh);
         Ok((Document::parse(&text, "the replay", Path::new(""))?, trace))
     }
 
-    fn text(&self, file: &str, recorded: &RecordedBuild, mesh: &RecordedMesh) -> String {
-        let RecordedBuild { slots, start_s, .. } = *recorded;
+    fn text(&self, file: &str, trace: &Trace, mesh: &RecordedMesh) -> String {
+        let RecordedBuild { slots, start_s, .. } = trace.recorded();
         let [file, bandwidth, latency, policy] =
             [file, self.bandwidth, self.latency, self.policy].map(quoted);
         let or_given = |measured: Option<f64>, given: &str| {
@@ -88,23 +88,28 @@ impl Replay<'_> {
             or_given(fastest, &bandwidth),
             or_given(mesh.latency_s.map(|_| 0.0), &latency)
         );
-        let group = |name: &str, count: u64, cores: u32, link: &str| {
+        let group = |name: &str, count: u64, (cores, speed): (u32, f64), link: &str| {
             format!(
-                "\n[[platform.hosts]]\nname = \"{name}\"\ncount = {count}\ncores = {cores}\nstart = {start_s:?}\n\
-                 access = {{ {link} }}\n"
+                "\n[[platform.hosts]]\nname = \"{name}\"\ncount = {count}\ncores = {cores}\nspeed = {speed:?}\n\
+                 start = {start_s:?}\naccess = {{ {link} }}\n"
             )
         };
         let is_protocol = !mesh.members.is_empty() && self.policy.parse::<PlacementName>().is_ok();
         let mut text = format!(
-            "title = \"A recorded build on {}\"\nfidelity = \"{}\"\nseeds = 1\n\n[platform]\ncontrol = {control}\n",
+            "title = \"A recorded build on {}\"\nfidelity = \"{}\"\nseeds = 1\n",
             counted(self.hosts + 1 + mesh.members.len() as u64, "machine", "machines"),
             if is_protocol { "protocol" } else { "flow" }
         );
+        if is_protocol && trace.has_history {
+            text += "history = 1\n";
+        }
+        text += &format!("\n[platform]\ncontrol = {control}\n");
         if mesh.members.iter().any(|member| !member.outages.is_empty()) {
             text += "detection = 0 # a recording has the times at which outages were detected\n";
         }
-        text += &group("here", 1, slots, &own_link);
-        let first_member = mesh.members.first().filter(|_| !mesh.runs_here);
+        text += &group("here", 1, (slots, 1.0), &own_link);
+        let members = || mesh.members.iter().zip(trace.speeds.iter().copied());
+        let first_member = members().next().filter(|_| !mesh.runs_here);
         if first_member.is_some() {
             text += "memory = 1 # this machine executed no runs\n";
         }
@@ -112,16 +117,18 @@ impl Replay<'_> {
             text += &group(
                 "others",
                 self.hosts,
-                first_member.map_or(slots, |member| member.cores),
+                first_member.map_or((slots, 1.0), |(member, speed)| (member.cores, speed)),
                 &other_link,
             );
         }
-        let mut kinds: BTreeMap<(Reverse<u32>, String), u64> = BTreeMap::new();
-        for member in &mesh.members {
-            *kinds.entry((Reverse(member.cores), churn(&member.outages))).or_default() += 1;
+        let mut kinds: BTreeMap<(Reverse<u32>, u64, String), u64> = BTreeMap::new();
+        for (member, speed) in members() {
+            let kind = (Reverse(member.cores), speed.to_bits(), churn(&member.outages));
+            *kinds.entry(kind).or_default() += 1;
         }
-        for (number, ((Reverse(cores), churn), count)) in (1..).zip(kinds) {
-            text += &(group(&format!("recorded-{number}"), count, cores, &other_link) + &churn);
+        for (number, ((Reverse(cores), speed, churn), count)) in (1..).zip(kinds) {
+            let machine = (cores, f64::from_bits(speed));
+            text += &(group(&format!("recorded-{number}"), count, machine, &other_link) + &churn);
         }
         text + &format!(
             "\n[workload]\nkind = \"trace\"\nfile = {file}\n\n[policy]\nname = {policy}\nestimates = \"blind\"\nahead = 1\n"
@@ -201,7 +208,7 @@ mod tests {
     fn special_characters_in_paths_and_settings_are_escaped() {
         let text = ALONE.text(
             "a\"b\\c\n\u{7f}.json",
-            &RecordedBuild { slots: 2, ..RecordedBuild::default() },
+            &Trace::open(&steps()).unwrap(),
             &RecordedMesh::default(),
         );
         let document = Document::parse(&text, "a", Path::new("")).unwrap();

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import queue
 import shutil
 import sys
@@ -105,11 +106,14 @@ def alone(lab: Lab, mesh: Path, names: Sequence[str], runs: int) -> list[Run]:
     return measured
 
 
-def seats_of(tool: Tool) -> list[Seat]:
+def seats_of(tool: Tool, traces: Path | None) -> list[Seat]:
     """Returns the seats of all requesters. mesh chooses its own width, and the peers get a job for each slot."""
+    numbers = itertools.count(1)
 
     def command(words: list[str]) -> list[str]:
-        return with_mesh(tool.program, words) if isinstance(tool, Mesh) else [*words, f"-j{tool.network.slots}"]
+        if not isinstance(tool, Mesh):
+            return [*words, f"-j{tool.network.slots}"]
+        return with_mesh(tool.program, words, *([f"--trace={traces}/{next(numbers)}.json"] if traces else []))
 
     def seat(host: Host) -> Seat:
         return Seat(lambda words: [*host.enter, *command(words)], {**tool.variables_of[host.name], "CC": tool.compiler})
@@ -117,7 +121,9 @@ def seats_of(tool: Tool) -> list[Seat]:
     return [seat(host) for host in tool.network.requesters]
 
 
-def together(lab: Lab, mesh: Path, delay: Path, names: Sequence[str], tools: Sequence[str], runs: int) -> Iterator[Run]:
+def together(
+    lab: Lab, mesh: Path, delay: Path, names: Sequence[str], tools: Sequence[str], runs: int, traces: Path | None
+) -> Iterator[Run]:
     """Measures cases in the office. The tools take turns, and their daemons run throughout."""
     office = Office(lab, delay)
     starts: dict[str, Callable[[], Tool]] = {
@@ -130,7 +136,7 @@ def together(lab: Lab, mesh: Path, delay: Path, names: Sequence[str], tools: Seq
         tool = starts[name]()
         tool.wait_until_ready()
         tool.send_compiler()
-        seats[name] = seats_of(tool)
+        seats[name] = seats_of(tool, traces)
     office.network.limit_rates()
     office.start_owners()
     for name in [*names] * runs:

@@ -1,7 +1,7 @@
 //! Builds recorded by `mesh build --trace` (`docs/reference/trace.md`), with real times, sizes and
 //! dependencies.
 //!
-//! Each run of the recording becomes a task with the same duration, inputs and outputs. A task
+//! Each run of the recording becomes a task with the same work, inputs and outputs. A task
 //! depends on the runs that made its inputs and had ended when it started, so the graph has no
 //! cycles, whatever the file contains. The contents of a tree count once for all trees that contain
 //! them.
@@ -32,6 +32,10 @@ pub struct Trace {
     shared: Vec<InputGroup>,
     recorded: RecordedBuild,
     mesh: RecordedMesh,
+    /// Speed of each member of `mesh`, relative to that of the recording machine.
+    pub(crate) speeds: Vec<f64>,
+    /// True if the node knew the times of most steps from an earlier build.
+    pub(crate) has_history: bool,
     time: TimeSource,
 }
 
@@ -49,6 +53,8 @@ enum TimeSource {
 struct TracedTask {
     name: String,
     class: String,
+    /// Speed of the machine on which the times were measured.
+    speed: f64,
     wall_s: f64,
     cpu_s: Option<f64>,
     memory: u64,
@@ -170,13 +176,13 @@ impl Trace {
                 ObjectId(object + output)
             });
             let inputs: Vec<ObjectId> = reads.chain(dependencies).collect();
-            let work = match self.time {
+            let time_s = match self.time {
                 TimeSource::Wall => run.wall_s,
                 TimeSource::Cpu => run.cpu_s.unwrap_or(run.wall_s),
             };
             // A replay keeps tasks off a machine that executed none by giving it one byte of memory.
             let memory = if self.mesh.runs_here { run.memory } else { run.memory.max(2) };
-            let spec = Spec { class: &run.class, work_s: work, memory };
+            let spec = Spec { class: &run.class, work_s: time_s * run.speed, memory };
             let task = builder.task(spec, &inputs, &run.output_bytes);
             builder.name(task, &run.name);
             first.push(builder.output(task));

@@ -1,6 +1,7 @@
 //! Reads trace files. Anybody may have written them, so the reader checks everything before use.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use mesh_protocol::name::ValueName;
@@ -18,6 +19,8 @@ const SCHEMA: &str = "mesh-trace/1";
 const CLASS_CHARS: usize = 40;
 /// Maximum size of an object, in bytes (1 PiB). Larger sizes are mistakes.
 const BYTES_MAX: u64 = 1 << 50;
+/// Speeds that a node can estimate, in thousandths.
+const SPEEDS: RangeInclusive<u32> = 10..=100_000;
 
 /// Header, parsed first so that errors about other files name the missing schema.
 #[derive(Deserialize)]
@@ -45,6 +48,16 @@ struct Other {
     #[serde(default)]
     objects: Vec<ValueName>,
     trees: Option<BTreeMap<u32, Vec<u32>>>,
+    #[serde(default)]
+    speeds_permille: BTreeMap<u64, u32>,
+}
+
+impl Other {
+    /// Returns the speed of a machine, relative to that of the recording one.
+    fn speed(&self, machine: u64) -> f64 {
+        let permille = |machine| self.speeds_permille.get(&machine).map_or(1000, |it| *it);
+        f64::from(permille(machine)) / f64::from(permille(HERE))
+    }
 }
 
 pub(super) fn open(path: &Path) -> Result<Trace, String> {
@@ -58,7 +71,10 @@ pub(super) fn parse(text: &[u8]) -> Result<Trace, String> {
         Some(schema) => return Err(format!("schema {schema:?} is unknown; supported: {SCHEMA}")),
         None => return Err("no otherData.schema: not a trace of mesh build".to_owned()),
     }
-    let File { other_data, trace_events } = parse_json(text)?;
+    let File { mut other_data, trace_events } = parse_json(text)?;
+    if let Some(speed) = other_data.speeds_permille.values().find(|it| !SPEEDS.contains(it)) {
+        return Err(format!("a speed of {speed} thousandths; allowed: {SPEEDS:?}"));
+    }
     let sizes = other_data.objects.iter().map(|name| match name.digest().length {
         bytes if bytes <= BYTES_MAX => Ok(bytes),
         bytes => Err(format!("an object of {bytes} bytes")),
@@ -69,15 +85,18 @@ pub(super) fn parse(text: &[u8]) -> Result<Trace, String> {
         has_trees: other_data.trees.is_some(),
         ..trace_events.recorded
     };
-    let contents = Contents::new(sizes, other_data.trees.unwrap_or_default())?;
+    let contents = Contents::new(sizes, other_data.trees.take().unwrap_or_default())?;
+    let remembered = trace_events.runs.iter().filter(|run| run.args.remembered).count();
     let mut trace = Trace {
         runs: Vec::new(),
         shared: Vec::new(),
         recorded,
         mesh: RecordedMesh::default(),
+        speeds: Vec::from_iter(trace_events.members().into_iter().map(|it| other_data.speed(it))),
+        has_history: 2 * remembered > trace_events.runs.len(),
         time: TimeSource::Wall,
     };
-    let traffic = link(&trace_events.runs, &contents, &mut trace)?;
+    let traffic = link(&trace_events.runs, &contents, &other_data, &mut trace)?;
     trace.mesh = RecordedMesh::new(&trace_events, &traffic);
     Ok(trace)
 }
@@ -89,6 +108,7 @@ type Made = (u64, u32, u32);
 fn link(
     events: &[RunEvent],
     contents: &Contents,
+    other: &Other,
     trace: &mut Trace,
 ) -> Result<Vec<Traffic>, String> {
     // For each object, the run that made it first among those that have started.
@@ -126,6 +146,7 @@ fn link(
         trace.runs.push(TracedTask {
             name: event.name.to_string(),
             class: class(&event.name),
+            speed: other.speed(event.machine),
             wall_s: event.run_us as f64 / 1e6,
             cpu_s: args.cpu_us.map(|us| us as f64 / 1e6),
             memory: args.memory_bytes.min(BYTES_MAX),

@@ -51,6 +51,19 @@ fn inputs(graph: &Graph, task: u32) -> (u64, Vec<u32>) {
 }
 
 #[test]
+fn the_work_of_a_task_is_its_time_on_the_recording_machine() {
+    let mut events = [run("cc a.c", 0, 2, &[], &[]), run("cc b.c", 0, 2, &[], &[])];
+    events[1]["pid"] = json!(2);
+    let mut file = recording(&events, &json!({}));
+    file["otherData"]["speeds_permille"] = json!({ "1": 500, "2": 2000 });
+    let trace = parse(&file).unwrap();
+    assert_eq!([0, 1].map(|task| graph(&trace).task(TaskId(task)).work_s), [1.5, 6.0]);
+    assert_eq!((&trace.speeds[..], trace.has_history), (&[4.0][..], false));
+    file["otherData"]["speeds_permille"]["1"] = json!(0);
+    assert!(parse(&file).unwrap_err().contains("a speed of 0"));
+}
+
+#[test]
 fn a_task_reads_the_contents_of_trees_and_depends_on_their_makers() {
     // Object 2 contains 3 and 4; 4 contains 0 and 3.
     let trees = json!({ "2": [3, 4], "4": [0, 3] });
