@@ -93,7 +93,10 @@ RUNNERS = {
 
 
 def passed_in(runner: Runner, output: str) -> list[str]:
-    return sorted(re.findall(runner.passed, output, re.MULTILINE))
+    # pytest prints PASSED for a test of which only subtests have failed.
+    failed = "\n".join(re.findall(r"^SUBFAILED.*", output, re.MULTILINE))
+    passed = re.findall(runner.passed, output, re.MULTILINE)
+    return sorted(it for it in passed if f" {it} - " not in failed and f" {it}\n" not in f"{failed}\n")
 
 
 def bugs(runner: Runner, project: Path) -> Iterator[tuple[Path, bytes]]:
