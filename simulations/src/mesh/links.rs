@@ -5,6 +5,9 @@ use super::event_loop::MeshEvent;
 use crate::kernel::{EventId, EventQueue, SimTime};
 use crate::network::{FairShare, FlowId, Path, Topology};
 
+/// Number of flows with one bottleneck from which they share one event.
+const CROWD_MIN: usize = 256;
+
 /// Links, and the download that each flow belongs to.
 pub(super) struct Links {
     share: FairShare,
@@ -16,7 +19,7 @@ pub(super) struct Links {
 impl Links {
     pub(super) fn new(topology: &Topology) -> Self {
         Self {
-            share: FairShare::new(topology.bandwidths()),
+            share: FairShare::new(topology.bandwidths()).with_crowds(CROWD_MIN),
             flows: Vec::new(),
             changes: Vec::new(),
         }
@@ -53,9 +56,9 @@ impl Links {
         self.share.update_rates(queue.now(), &mut self.changes);
         for (flow, at) in self.changes.drain(..) {
             let (download, end) = &mut self.flows[flow.0 as usize];
-            if let Some(earlier) =
-                end.replace(queue.schedule(at, MeshEvent::PartReceived(*download)))
-            {
+            let event = MeshEvent::PartReceived(*download);
+            let next = (at < SimTime::MAX).then(|| queue.schedule(at, event));
+            if let Some(earlier) = std::mem::replace(end, next) {
                 queue.cancel(earlier);
             }
         }

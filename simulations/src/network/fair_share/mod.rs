@@ -1,8 +1,11 @@
 //! Max-min fair sharing of links.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+mod crowds;
 
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+
+use self::crowds::Crowd;
 use super::Path;
 use crate::kernel::{SimDuration, SimTime};
 
@@ -31,6 +34,11 @@ pub struct FairShare {
     /// Number of the current recomputation, for marks.
     round: u64,
     component: Component,
+    /// Number of flows on one link from which they may form a crowd.
+    crowd_min: usize,
+    /// Crowds by their hubs.
+    crowds: BTreeMap<u32, Crowd>,
+    changed_crowds: BTreeSet<u32>,
 }
 
 #[derive(Debug)]
@@ -42,6 +50,8 @@ struct LinkState {
     /// Number of flows without a fixed rate, and the sum of their loads times their weights.
     unfixed: u32,
     demand: f64,
+    /// Hub of the crowd to which its flows belong.
+    hub: Option<u32>,
 }
 
 /// Use of a link by a flow.
@@ -89,6 +99,7 @@ impl FairShare {
             left: 0.0,
             unfixed: 0,
             demand: 0.0,
+            hub: None,
         };
         Self {
             links: bandwidths.iter().map(link).collect(),
@@ -98,7 +109,16 @@ impl FairShare {
             unshared: Vec::new(),
             round: 0,
             component: Component::default(),
+            crowd_min: usize::MAX,
+            crowds: BTreeMap::new(),
+            changed_crowds: BTreeSet::new(),
         }
+    }
+
+    /// Lets this many flows with one bottleneck form a [crowd](crowds). [`Self::update_rates`] then reports only the first
+    /// of their ends, and [`SimTime::MAX`] for the others. The last report for a flow counts.
+    pub(crate) fn with_crowds(self, crowd_min: usize) -> Self {
+        Self { crowd_min, ..self }
     }
 
     /// Starts a flow of `bytes` along a path. Its rate is 0 until [`Self::update_rates`].
@@ -118,13 +138,15 @@ impl FairShare {
             let flows = &mut self.links[link as usize].flows;
             crossings.push(Crossing { link, place: flows.len() as u32, load });
             flows.push(id);
-            self.dirty.push(link);
         }
         if crossings.is_empty() {
             self.unshared.push(id);
         }
         let Path { limit, weight, .. } = path;
         *flow = Flow { crossings, limit, weight, left: bytes, updated: now, ..Flow::default() };
+        if self.crowds.is_empty() || !self.join_crowd(now, id) {
+            self.dirty.extend(self.flows[id.0 as usize].crossings.iter().map(|it| it.link));
+        }
         id
     }
 
@@ -144,16 +166,17 @@ impl FairShare {
         }
         self.unshared.retain(|&other| other != id);
         self.free.push(id);
-        self.flows[id.0 as usize].bytes_left_at(now)
+        self.leave_crowd(now, id).unwrap_or_else(|| self.flows[id.0 as usize].bytes_left_at(now))
     }
 
     /// Returns whether rates are out of date.
     pub fn is_dirty(&self) -> bool {
-        !self.dirty.is_empty() || !self.unshared.is_empty()
+        !self.dirty.is_empty() || !self.unshared.is_empty() || !self.changed_crowds.is_empty()
     }
 
     /// Recomputes the rates, and appends the new end of every flow whose rate changed to `done_at`.
     pub fn update_rates(&mut self, now: SimTime, done_at: &mut Vec<(FlowId, SimTime)>) {
+        self.update_crowds(now, done_at);
         self.collect_component();
         self.fill();
         for &id in &self.component.flows {
@@ -170,6 +193,7 @@ impl FairShare {
             flow.rate = flow.limit.min(f64::MAX);
             done_at.push((id, now + SimDuration::from_seconds(flow.left / flow.limit)));
         }
+        self.form_crowds(now, done_at);
     }
 
     /// Collects the links and flows that are connected to a changed link, and sums their demands.
@@ -187,7 +211,9 @@ impl FairShare {
             }
         };
         for link in dirty.drain(..) {
-            reach(links, link, &mut component.links);
+            if links[link as usize].hub.is_none() {
+                reach(links, link, &mut component.links);
+            }
         }
         let mut next = 0;
         while let Some(&at) = component.links.get(next) {
