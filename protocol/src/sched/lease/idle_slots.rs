@@ -21,8 +21,11 @@ use crate::wire::offer::ResourceClass;
 /// Interval of the checks for late and stuck leases while slots are idle.
 pub(super) const CHECK_INTERVAL: Span = Span::from_us(limits::LEASE_STALE.us() / 2);
 
-/// Pause after a check for each lease that it has visited. It bounds the CPU time of the checks in large meshes.
-const REST_PER_LEASE: Span = Span::from_us(100);
+/// Number of leases beyond which checks become rarer and smaller, so that their CPU time per second stays bounded.
+const LEASES_MANY: usize = 600;
+
+/// Pause after a check for each further lease.
+const REST_PER_LEASE: Span = Span::from_us(200);
 
 /// Maximum number of idle claimants that one check compares with all runs.
 const OVERTAKERS_MAX: usize = 8;
@@ -191,8 +194,8 @@ impl IdleSlots {
             now + steady.filter(|_| !schedule.table.leases().is_empty()).unwrap_or_default();
         let until = schedule.next_room(now).map_or(steady, |room| room.min(steady));
         self.steady = Some((schedule.table.version(), until));
-        let rest = REST_PER_LEASE.saturating_mul(schedule.table.leases().len() as u64);
-        self.rests_until = if rest > CHECK_INTERVAL { now + rest } else { now };
+        let further = schedule.table.leases().len().saturating_sub(LEASES_MANY);
+        self.rests_until = now + REST_PER_LEASE.saturating_mul(further as u64);
     }
 
     /// Gives stuck leases, and copies of late ones, to the idle claimants in turn. Returns those that still want a slot.
@@ -270,7 +273,8 @@ impl IdleSlots {
         let is_own_idle = schedule.free_cores(now, ClaimantId::Own, FillTarget::Slots).is_some();
         self.own_idle_since = is_own_idle.then(|| self.own_idle_since.unwrap_or(now));
         let mut round = Round::default();
-        while round.passed.len() < OVERTAKERS_MAX
+        let leases = schedule.table.leases().len().max(LEASES_MANY);
+        while round.passed.len() < (OVERTAKERS_MAX * LEASES_MANY / leases).max(1)
             && let Some(id) = next_idle(schedule, now, &mut round)
         {
             schedule.summarise(now);

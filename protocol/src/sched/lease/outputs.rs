@@ -139,7 +139,7 @@ impl OutputCustody {
         if task.wish.outputs == OutputPolicy::Keep {
             return 0;
         }
-        let known = self.output_bytes.get(&Kind::of(&task.thunk)).copied();
+        let known = self.output_bytes.get(&task.program).copied();
         known.unwrap_or_else(|| total_bytes(&task.inputs.products))
     }
 
@@ -213,7 +213,7 @@ impl OutputCustody {
             let made = (!signed.remembered).then_some(now);
             self.places.insert(*name, Place { holders: Vec::from_iter(holder), presence, made });
         }
-        self.record_output_bytes(Kind::of(&task.thunk), total_bytes(&files));
+        self.record_output_bytes(task.program, total_bytes(&files));
         if !kept.is_empty() {
             effects.push(Effect::Kept(task.name, kept.clone()));
         }

@@ -38,6 +38,8 @@ pub(super) struct Task {
     pub(super) name: ThunkName,
     pub(super) thunk: Arc<Thunk>,
     pub(super) kind: Kind,
+    /// Its kind without regard to its batch and session.
+    pub(super) program: Kind,
     pub(super) step: Step,
     pub(super) level: Level,
     pub(super) queue_position: QueuePosition,
@@ -114,6 +116,7 @@ impl Task {
             run,
             name,
             kind,
+            program: kind,
             step: Step::of(&thunk, kind),
             level,
             queue_position: (0, 0, run),
