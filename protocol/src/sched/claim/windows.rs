@@ -123,7 +123,9 @@ impl Claims {
     /// Keeps a stream without work open while only its requester offers any. This machine would claim again at
     /// once, also for work that it cannot get yet: runs that wait for their workers, or copies beyond the budget.
     pub(super) fn follow_offers(&mut self, now: Time) {
-        if self.streams.values().all(Stream::is_active) {
+        // A driver that places all runs sees only the first new volunteers, so these have to make way for the others.
+        let is_directed = self.simulation.is_some_and(|it| it.is_directed);
+        if is_directed || self.streams.values().all(Stream::is_active) {
             return;
         }
         let only = self.offer_table.only_offer(now, &self.me).filter(|_| self.free_slots() > 0);
