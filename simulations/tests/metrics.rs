@@ -139,6 +139,10 @@ fn settings_without_an_effect_are_named() {
         (&["policy.ahead=1", "fidelity=protocol"], "policy.ahead"),
         (&["policy.ahead=1", "policy.name=stealing"], "policy.ahead"),
         (&["policy.confirm=true", "fidelity=protocol"], "policy.confirm"),
+        (
+            &["run_as=commands", "fidelity=protocol", "platform.hosts.1.role=volunteer"],
+            "platform.hosts.1",
+        ),
         (&["platform.hosts.0.churn={ up = 5, down = 5 }"], "platform.hosts.0.churn"),
         (&["data=edges", "platform.hosts.1.cache=warm"], "platform.hosts.1.cache"),
     ] {

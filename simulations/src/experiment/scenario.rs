@@ -38,7 +38,7 @@ pub struct Scenario {
     pub inputs: Vec<InputFile>,
     /// Policies of the mesh engine; `None` selects the oracle engine.
     pub(super) protocol: Option<(ProtocolPolicies, Options)>,
-    task_kind: TaskKind,
+    pub(super) task_kind: TaskKind,
     /// Number of earlier runs of the workload that the requesters remember.
     history: u32,
     estimates: Estimates,

@@ -2,6 +2,7 @@
 
 use super::Scenario;
 use crate::config::Section;
+use crate::mesh::TaskKind;
 use crate::network::Model;
 use crate::oracle::TransferStart;
 use crate::platform::{CacheState, Churn, down_share};
@@ -67,6 +68,12 @@ pub(super) fn unused_settings(scenario: &Scenario, policy: &Section<'_>) -> Vec<
                     "only other hosts use it",
                 );
             }
+        }
+        if at != scenario.home
+            && group.tickets.is_some()
+            && scenario.task_kind == TaskKind::Commands
+        {
+            warn(&format!("platform.hosts.{at}"), "volunteers get no commands");
         }
         if scenario.data == DataModel::Edges && group.cache != CacheState::Cold {
             warn(&key("cache"), "with data = \"edges\", every host has all sources");

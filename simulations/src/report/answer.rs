@@ -55,8 +55,7 @@ pub fn answer(scenario: &Scenario, runs: &[(u64, Summary)]) -> String {
     }
     let false_results = mean(&|run| run.false_results as f64);
     if false_results > 0.0 {
-        sentences
-            .push(format!("False results that nobody detects: {}.", Count.text(false_results)));
+        sentences.push(format!("False results that were accepted: {}.", Count.text(false_results)));
     }
     sentences.join(" ")
 }
