@@ -33,8 +33,8 @@ pub struct Team {
     pub days: u64,
     /// Hours over which the beginnings of the working days are spread, at most 14.
     pub spread_h: u64,
-    /// False to simulate members that copy nothing.
-    pub copies: bool,
+    /// Number of present members that should have each result, at most six. With 0, members copy nothing.
+    pub copies: usize,
 }
 
 /// Counts of a simulation.
@@ -81,7 +81,7 @@ impl Team {
         let laptop = |_| {
             let peer = PeerId(Digest::of(&random.bits().to_le_bytes()).sha256);
             let (replicator, (memo, ledger)) =
-                (Replicator::new(peer, Time::ZERO), Default::default());
+                (Replicator::new(peer, Time::ZERO).with_copies(self.copies), Default::default());
             Laptop { peer, replicator, hours: 0..0, is_on: false, memo, ledger }
         };
         let laptops = (0..self.laptops).map(laptop).collect();
@@ -160,7 +160,7 @@ impl World {
             self.hits.runs += u64::from(!is_found);
             let laptop = &mut self.laptops[own];
             laptop.memo.insert(thunk);
-            if !is_found && self.team.copies {
+            if !is_found && self.team.copies > 0 {
                 let made_s = (self.now - Time::ZERO).s();
                 laptop.hold(self.now, CopyId { made_s, thunk, builder: laptop.peer });
             }
@@ -206,11 +206,12 @@ mod tests {
 
     #[test]
     fn copies_let_laptops_find_nearly_all_results() {
-        let team = Team { laptops: 8, days: 3, spread_h: 3, copies: true };
-        let (with, without) = (team.run(1), Team { copies: false, ..team }.run(1));
+        let team = Team { laptops: 8, days: 3, spread_h: 3, copies: 3 };
+        let (with, without) = (team.run(1), Team { copies: 0, ..team }.run(1));
         assert_eq!((with.possible, without.copied), (without.possible, 0));
         assert!(with.found * 100 >= with.possible * 99, "{with:?}");
         assert!(with.runs < without.runs, "{with:?}, {without:?}");
+        assert!(Team { copies: 2, ..team }.run(1).copied < with.copied);
         assert_eq!(with, team.run(1));
     }
 }

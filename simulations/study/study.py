@@ -1,102 +1,93 @@
-"""Simulates the scenarios beside this file, and writes the tables and figures of the study. `run.sh` starts it."""
+"""Writes the tables, the figure and the conclusions of docs/simulator/study.md. `run.sh` starts it."""
 
 from __future__ import annotations
 
+import functools
+import io
+import subprocess
 import sys
-import tempfile
 from collections.abc import Iterable, Mapping
-from pathlib import Path
 
 import pages
 import pandas
+from intervals import Change, Interval
 from mesh import sim
+from workloads import BUILD, FUNCTIONS, HERE, WORKERS, WORKLOADS, Settings, makespans, runs
 
-HERE = Path(__file__).parent
 DOCS = HERE.parents[1] / "docs/simulator"
-DESKTOPS, BUILD = HERE / "desktops.toml", HERE / "build.toml"
-#: Settings of the first group of workers begin with this.
-WORKERS = "platform.hosts.1"
 POLICY = "policy.name"
-#: Quantile 0.975 of Student's t, for the numbers of seeds that the study uses.
-T_QUANTILES = {5: 2.776, 20: 2.093}
-
-Settings = Mapping[str, object]
+#: Number of seeds for the tables that take longest.
+FEW = 5
 
 
-def means(result: sim.Result, *keys: str) -> pandas.DataFrame:
-    """Returns the mean of each metric over the seeds, for each combination of these keys."""
-    return result.summary.groupby(list(keys), sort=False).mean(numeric_only=True)
+def ideal(name: str, **more: object) -> Settings:
+    """Returns the settings of a scheduler that knows all hosts at no cost."""
+    return {"fidelity": "flow", POLICY: name, **{f"policy.{key}": value for key, value in more.items()}}
 
 
-def against(values: pandas.Series[float], baseline: pandas.Series[float]) -> str:
-    """Returns the difference between the means of runs with equal seeds, in bold if it is significant."""
-    differences = pandas.Series(values.to_numpy() - baseline.to_numpy())
-    percent = round(100 * differences.mean() / baseline.mean())
-    text = f"{percent:+d} %" if percent else "0 %"
-    half_width = T_QUANTILES[len(differences)] * differences.std() / len(differences) ** 0.5
-    return f"**{text}**" if percent and abs(differences.mean()) > half_width else text
+NO_COPIES: Settings = {"speculation": "none"}
+SCHEDULERS: dict[str, Settings] = {
+    "without second copies": NO_COPIES,
+    "with a history": {"history": 2},
+    "without gossip": {"policy.claims": "central"},
+    "central queue": ideal("fifo", ahead=1),
+    "stealing": ideal("stealing"),
+    "`b-level`": ideal("b-level", ahead=1),
+    "`heft`": ideal("heft", ahead=1),
+}
+PLACEMENTS: dict[str, Settings] = {f"`{it}`": {POLICY: it} for it in ("b-level", "locality", "fifo", "lifo", "random")}
 
 
-def comparison(runs: pandas.DataFrame, row: str, column: str) -> list[list[str]]:
-    """Returns rows with the makespan of the first value of `column`, and the differences of the other values."""
+def comparison(first: str, ways: Mapping[str, Settings], cases: Iterable[tuple[str, str, Settings]]) -> str:
+    """Returns a table with the makespan of the node's defaults in each case, and the differences of the other ways."""
     rows = []
-    for value, of_row in runs.groupby(row, sort=False):
-        first, *others = (cell["makespan_s"] for _, cell in of_row.groupby(column, sort=False))
-        rows.append(
-            [str(value), f"{first.mean():.{int(first.mean() < 100)}f} s", *(against(it, first) for it in others)]
-        )
-    return rows
-
-
-def figure(result: sim.Result, metric: str, name: str, description: str) -> str:
-    """Saves a figure beside the page, and returns its link."""
-    result.figures[metric].save(DOCS / f"study-{name}.svg")
-    return f"![{description}](study-{name}.svg)"
+    for name, workload, settings in cases:
+        usual = makespans(workload, settings)
+        others = (makespans(workload, {**settings, **it}) for it in ways.values())
+        rows.append([name, Interval.of(usual).text("s"), *(Change.between(it, usual).cell() for it in others)])
+    return pages.table(["workload", first, *ways], rows)
 
 
 def schedulers() -> str:
-    """Compares decentralised decisions with a central queue."""
-    length = "workload.work.mean"
-    ways: dict[str, Settings] = {
-        "central queue": {"fidelity": "flow", POLICY: "fifo", "policy.ahead": 1},
-        "central, without prefetching": {"fidelity": "flow", POLICY: "fifo"},
-        "stealing": {"fidelity": "flow", POLICY: "stealing"},
-        "pull by gossip": {"speculation": "none"},
-        "pull, with second copies": {},
-    }
-    over = {length: ["0.3 s", "1 s", "10 s", "1 min", "10 min"]}
-    runs = pandas.concat(sim.sweep(DESKTOPS, over, it, seeds=20).summary.assign(way=way) for way, it in ways.items())
-    return pages.table(["mean task", *ways], comparison(runs, length, "way"))
+    """Compares the node with schedulers that know everything."""
+    return comparison("node", SCHEDULERS, ((it, it, {}) for it in WORKLOADS))
+
+
+def placement() -> str:
+    """Compares the placement policies of real nodes with their default."""
+    return comparison("`critical-path`", PLACEMENTS, ((it, it, {}) for it in WORKLOADS))
+
+
+def slow(share: float) -> Settings:
+    slowdown = {"distribution": "pareto", "shape": 1.1, "min": 2, "max": 20}
+    return {f"{WORKERS}.stragglers": {"share": share, "slowdown": slowdown}}
+
+
+LATE: Settings = {"speculation": "late"}
+STRAGGLERS: list[tuple[str, str, Settings]] = [
+    *((f"bag with {it} % slow runs", "bag", slow(it / 100)) for it in (1, 20)),
+    *((f"{it} with 5 % slow runs", it, slow(0.05)) for it in ("redis", "FFmpeg", "Montage")),
+    ("redis with 5 % hanging runs", "redis", {f"{WORKERS}.stragglers": {"share": 0.05, "slowdown": 10_000}}),
+]
 
 
 def speculation() -> str:
     """Compares the policies for second copies."""
-    names = ["ours", "none", "late"]
+    return comparison("`ours`", {"`none`": NO_COPIES, "`late`": LATE}, STRAGGLERS)
 
-    def slow(share: float) -> Settings:
-        slowdown = {"distribution": "pareto", "shape": 1.1, "min": 2, "max": 20}
-        return {f"{WORKERS}.stragglers": {"share": share, "slowdown": slowdown}}
 
-    redis = {"workload.build": "redis", f"{WORKERS}.count": 4}
-    hanging = {f"{WORKERS}.stragglers": {"share": 0.05, "slowdown": 10_000}}
-    cases: list[tuple[str, Path, Settings]] = [
-        *((f"desktops, {100 * it:.0f} % of runs slow", DESKTOPS, slow(it)) for it in (0, 0.01, 0.05, 0.2)),
-        ("redis on 16 slots", BUILD, redis),
-        ("the same, 5 % of runs slow", BUILD, {**redis, **slow(0.05)}),
-        ("the same, 5 % of runs hang", BUILD, {**redis, **hanging}),
-    ]
-    runs = pandas.concat(
-        sim.sweep(scenario, {"speculation": names}, settings, seeds=20).summary.assign(case=case)
-        for case, scenario, settings in cases
-    )
-    wasted = runs.groupby(["case", "speculation"])["wasted_core_s"].mean()
-    rows = [[*row, f"{wasted[row[0], 'ours']:,.0f} s"] for row in comparison(runs, "case", "speculation")]
-    return pages.table(["workload", *(f"`{name}`" for name in names), "core time that `ours` wastes"], rows)
+def pool(tasks: int, settings: Settings) -> pandas.DataFrame:
+    return runs("bag", {f"{WORKERS}.count": 30, "workload.tasks": tasks, **settings}, FEW)
+
+
+def cost_of_volunteers(tasks: int, settings: Settings) -> tuple[pandas.DataFrame, Change]:
+    """Returns the runs of a bag on 30 new volunteers, and their makespan against that of trusted hosts."""
+    untrusted = pool(tasks, {f"{WORKERS}.role": "volunteer", **settings})
+    return untrusted, Change.between(untrusted["makespan_s"], pool(tasks, {})["makespan_s"])
 
 
 def replication() -> str:
     """Shows what it costs to use machines that are not trusted, and what it prevents."""
-    pool, untrusted = {f"{WORKERS}.count": 30}, {f"{WORKERS}.role": "volunteer"}
 
     def liars(after: int) -> Settings:
         return {f"{WORKERS}.liars": {"share": 0.1, "lie": "result", "after": after}}
@@ -107,66 +98,60 @@ def replication() -> str:
         ("a tenth lie after 30 results", 3_000, liars(30)),
         ("the same, with `confirm = true`", 3_000, {**liars(30), "policy.confirm": True}),
     ]
-    trusted = {tasks: sim.run(DESKTOPS, {**pool, "workload.tasks": tasks}).summary for _, tasks, _ in cases[:3]}
     rows = []
     for name, tasks, settings in cases:
-        runs = sim.run(DESKTOPS, {**pool, **untrusted, "workload.tasks": tasks, **settings}).summary
-        longer = against(runs["makespan_s"], trusted[tasks]["makespan_s"])
-        replicated, false = runs["replicated"].mean() / tasks, runs["false_results"].mean()
-        rows.append([name, f"{tasks:,}", f"{100 * replicated:.0f} %", longer, f"{false:.0f}"])
+        result, longer = cost_of_volunteers(tasks, settings)
+        again, false = Interval.of(100 * result["replicated"] / tasks), Interval.of(result["false_results"])
+        rows.append([name, f"{tasks:,}", again.text("%", 0), longer.cell(), false.text("", 0)])
     return pages.table(["pool", "tasks", "run again", "makespan against trusted hosts", "false results accepted"], rows)
+
+
+SLOTS = (8, 48, 128, 400, 1000)
+SHAPES: dict[str, tuple[int, Settings]] = {
+    "warm workers": (4, {}),
+    "cold workers": (4, {f"{WORKERS}.cache": "cold"}),
+    "functions": (1, FUNCTIONS),
+}
+
+
+def scaled(slots: int, shape: str) -> pandas.Series[float]:
+    cores, settings = SHAPES[shape]
+    return makespans("FFmpeg", {**settings, f"{WORKERS}.count": slots // cores}, FEW)
 
 
 def ffmpeg() -> str:
     """Builds FFmpeg on more and more slots."""
-    count, cache = f"{WORKERS}.count", f"{WORKERS}.cache"
-    result = sim.sweep(BUILD, {count: [2, 4, 12, 32, 100, 250, 1000], cache: ["common", "cold"]})
-    mean = means(result, count, cache)
-    makespans, bounds = mean["makespan_s"].unstack(), mean["lower_bound_s"].unstack()["common"]
+    rows = ([f"{slots:,}", *(Interval.of(scaled(slots, it)).text("s") for it in SHAPES)] for slots in SLOTS)
+    over: dict[str, list[object]] = {
+        f"{WORKERS}.count": [it // 4 for it in SLOTS],
+        f"{WORKERS}.cache": ["common", "cold"],
+    }
+    sweep = sim.sweep(BUILD, over, WORKLOADS["FFmpeg"][1], seeds=FEW)
+    sweep.figures["makespan"].save(DOCS / "study-ffmpeg.svg")
+    figure = "![Makespan of FFmpeg over the number of workers with four cores](study-ffmpeg.svg)"
+    return f"{pages.table(['slots', *SHAPES], rows)}\n\n{figure}"
+
+
+@functools.cache
+def laptops() -> pandas.DataFrame:
+    command = "cargo run --quiet --release --locked -p mesh-simulations --example copies".split()
+    result = pandas.read_csv(io.BytesIO(subprocess.check_output(command, cwd=HERE)))
+    return result.assign(hits=100 * result["found"] / result["possible"], sent=result["copied"] / result["runs"])
+
+
+def copies() -> str:
+    """Shows the share of colleagues' results that a build finds, and the copies that travel for it."""
     rows = (
-        [f"{4 * hosts:,}", *(f"{it:.1f} s" for it in (bound, common, cold))]
-        for hosts, bound, common, cold in zip(makespans.index, bounds, makespans["common"], makespans["cold"])
+        [count, f"{hours} h", kept, Interval.of(it["hits"]).text("%"), Interval.of(it["sent"]).text()]
+        for (count, hours, kept), it in laptops().groupby(["laptops", "spread_h", "copies"])
     )
-    table = pages.table(
-        ["slots", "lower bound", "workers have the toolchain (`common`)", "they lack it (`cold`)"], rows
-    )
-    return f"{table}\n\n{figure(result, 'makespan', 'ffmpeg', 'Makespan of FFmpeg over the number of workers')}"
-
-
-def reversed_compiles(build: str, directory: Path) -> Path:
-    """Writes the recording of a build whose makefile lists its sources in reverse order."""
-    calls = pandas.read_csv(HERE.parent / f"data/build-traces/{build}.csv", keep_default_na=False)
-    is_compile = calls["kind"] == "compile"
-    # Compiles stay on their side of each archive and link.
-    sections = calls.groupby((is_compile != is_compile.shift()).cumsum())
-    path = directory / f"{build}.csv"
-    pandas.concat(it[::-1] if it["kind"].iloc[0] == "compile" else it for _, it in sections).to_csv(path, index=False)
-    return path
-
-
-def placement() -> str:
-    """Compares the placement policies of real nodes with their default."""
-    scratch = tempfile.TemporaryDirectory()
-    names = ["critical-path", "b-level", "locality", "fifo", "lifo", "random"]
-    reverse = {"kind": "recording", "file": reversed_compiles("redis", Path(scratch.name))}
-    cases: Iterable[tuple[str, Path, Settings]] = [
-        ("FFmpeg, 48 slots", BUILD, {}),
-        ("FFmpeg, 400 cold slots", BUILD, {f"{WORKERS}.count": 100, f"{WORKERS}.cache": "cold"}),
-        ("redis, 16 slots", BUILD, {"workload.build": "redis", f"{WORKERS}.count": 4}),
-        ("the same, sources in reverse", BUILD, {"workload": reverse, f"{WORKERS}.count": 4}),
-        ("ninja, 8 slots", BUILD, {"workload.build": "ninja", f"{WORKERS}.count": 2}),
-        ("video, 48 slots", BUILD, {"workload": {"kind": "video", "chunks": 192, "batch": 16}}),
-        ("bag on desktops", DESKTOPS, {}),
-    ]
-    with scratch:
-        runs = pandas.concat(sim.sweep(it, {POLICY: names}, more).summary.assign(case=case) for case, it, more in cases)
-    return pages.table(["workload", *(f"`{name}`" for name in names)], comparison(runs, "case", POLICY))
+    return pages.table(["laptops", "days begin within", "keepers", "hits", "copies sent for each run"], rows)
 
 
 def messages() -> str:
     """Counts the messages of a node as the mesh grows."""
     rows = []
-    for nodes, users in (100, 1), (1_000, 1), (4_000, 1), (1_000, 10), (1_000, 100):
+    for nodes, users in (100, 1), (1_000, 1), (1_000, 10), (1_000, 100):
         scenario = {
             "title": "Users on nodes with one core",
             "fidelity": "protocol",
@@ -179,12 +164,65 @@ def messages() -> str:
             },
             "policy": {"name": "critical-path"},
         }
-        [run] = sim.run(scenario, seeds=1).summary.to_dict("records")
-        rows.append([f"{nodes:,}", users, f"{run['messages'] / nodes / run['makespan_s']:.1f}"])
+        result = sim.run(scenario, seeds=FEW).summary
+        rows.append([f"{nodes:,}", users, Interval.of(result["messages"] / nodes / result["makespan_s"]).text()])
     return pages.table(["nodes", "active users", "messages per node and second"], rows)
 
 
-SECTIONS = (schedulers, messages, speculation, replication, ffmpeg, placement)
+def listed(changes: Mapping[str, Change]) -> str:
+    ranked = sorted(changes.items(), key=lambda it: -abs(it[1].mean))
+    return ", ".join(f"{name} ({change})" for name, change in ranked) or "none"
+
+
+def losses(changes: Mapping[str, Change]) -> dict[str, Change]:
+    return {name: it for name, it in changes.items() if it.is_significant and it.mean > 0}
+
+
+def conclusions() -> str:
+    """States the results. Each list of workloads follows from the runs."""
+    central = {
+        it: Change.between(makespans(it, NO_COPIES), makespans(it, SCHEDULERS["central queue"])) for it in WORKLOADS
+    }
+    differing = {name: it for name, it in central.items() if it.is_significant}
+    behind = {}
+    for workload in WORKLOADS:
+        others = {name: makespans(workload, it) for name, it in PLACEMENTS.items()}
+        best = min(others, key=lambda name: float(others[name].mean()))
+        behind[f"{best} on {workload}"] = Change.between(makespans(workload), others[best])
+    behind = losses(behind)
+    gossip = {it: Change.between(makespans(it), makespans(it, SCHEDULERS["without gossip"])) for it in WORKLOADS}
+    late = {
+        name: Change.between(makespans(it, settings), makespans(it, {**settings, **LATE}))
+        for name, it, settings in STRAGGLERS
+    }
+    ideals = losses({it: Change.between(makespans(it), makespans(it, SCHEDULERS["`b-level`"])) for it in WORKLOADS})
+    stragglers = {
+        it: Change.between(makespans(it, {**settings, **NO_COPIES}), makespans(it, settings))
+        for it, settings in [("bag", slow(0.01)), ("FFmpeg", slow(0.05))]
+    }
+    growth = {it: Change.between(scaled(1000, it), scaled(128, it)) for it in SHAPES}
+    none, three = (laptops().query(f"laptops == 5 and copies == {it}")["hits"].to_numpy() for it in (0, 3))
+    lines = [
+        f"**The node loses** to a central queue, both without second copies, on {listed(losses(central))}.",
+        f"It wins on {listed({name: it for name, it in differing.items() if it.mean < 0})}; "
+        "on functions, only because nodes pass the toolchain on. "
+        f"Undecided: {listed({name: it for name, it in central.items() if name not in differing})}.",
+        f"Against claims that take no time, gossip loses on {listed(losses(gossip))}.",
+        f"The default is slower than the best other placement of real nodes in these cases: {listed(behind)}.",
+        f"It is slower than `b-level` with all run times known on {listed(ideals)}.",
+        f"Without second copies, the time of the bag changes by {stragglers['bag']} if one run in a hundred is slow, "
+        f"and that of FFmpeg by {stragglers['FFmpeg']} if one in twenty is.",
+        f"The default's second copies lose to LATE on {listed(losses(late))}.",
+        f"New volunteers instead of trusted hosts cost {cost_of_volunteers(600, {})[1]} on a bag of 600 tasks, "
+        f"and {cost_of_volunteers(15_000, {})[1]} on one of 15,000.",
+        f"From 128 to 1,000 slots, FFmpeg shows these differences in time: {listed(growth)}.",
+        f"Five laptops that build one project find {Interval.of(none).text('%')} of each other's results without "
+        f"copies. Three keepers add {Interval.of(three - none).text('points')}.",
+    ]
+    return "\n".join(f"- {it}" for it in lines)
+
+
+SECTIONS = (schedulers, messages, placement, speculation, replication, ffmpeg, copies, conclusions)
 
 if __name__ == "__main__":
     for section in SECTIONS:

@@ -76,6 +76,7 @@ impl Choice {
         own: PeerId,
         members: &BTreeMap<PeerId, Member>,
         entry: &mut Entry,
+        copies: usize,
         now: Time,
     ) -> Self {
         let (all, count) = readers(members, entry);
@@ -89,9 +90,9 @@ impl Choice {
             let (stays_on, uptime) = it.candidate.terms.steadiness.rank();
             (Reverse((stays_on, has(it), !it.candidate.is_far, uptime)), distance(it))
         });
-        chosen.truncate(limits::COPIES);
+        chosen.truncate(copies);
         let rests = |it: &Member| !is_own(it) && it.may_take(entry) && it.rest.is_some();
-        let mut is_postponed = chosen.len() < limits::COPIES && window.iter().any(|it| rests(it));
+        let mut is_postponed = chosen.len() < copies && window.iter().any(|it| rests(it));
         let mut reach = window.iter().map(|it| distance(it)).max().unwrap_or(0);
         if beyond.is_empty() {
             reach = u64::MAX;

@@ -116,6 +116,8 @@ impl Entry {
 #[derive(Debug)]
 pub struct Replicator {
     own: PeerId,
+    /// Number of present members that should have each result.
+    copies: usize,
     entries: BTreeMap<CopyId, Entry>,
     members: BTreeMap<PeerId, Member>,
     stays: u32,
@@ -140,6 +142,7 @@ impl Replicator {
     pub fn new(own: PeerId, now: Time) -> Self {
         Self {
             own,
+            copies: limits::COPIES,
             entries: BTreeMap::new(),
             members: BTreeMap::new(),
             stays: 0,
@@ -155,6 +158,13 @@ impl Replicator {
             is_busy: false,
             is_leaving: false,
         }
+    }
+
+    /// Sets another number of copies than [`limits::COPIES`], for simulations.
+    #[must_use]
+    pub fn with_copies(self, copies: usize) -> Self {
+        assert!(copies <= limits::COPY_WINDOW, "look-ups would not ask all keepers");
+        Self { copies, ..self }
     }
 
     /// Returns true if this node has no result.
@@ -383,7 +393,7 @@ impl Replicator {
             let Some(entry) = self.entries.get_mut(&id) else { continue };
             let Choice { targets, reach, is_postponed } = match self.is_leaving {
                 true => Choice::for_leaving(self.own, &self.members, entry),
-                false => Choice::for_staying(self.own, &self.members, entry, now),
+                false => Choice::for_staying(self.own, &self.members, entry, self.copies, now),
             };
             entry.reach = reach;
             if is_postponed {
