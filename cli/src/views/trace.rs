@@ -43,8 +43,9 @@ const NAME_CHARS: usize = 80;
 pub(crate) struct Trace {
     began: Instant,
     slots: u32,
-    /// What the node knew at the start, and the speed that this gives each machine, by its number.
+    /// The node's history at the start of the build.
     history: History,
+    /// Speed of each machine in that history, by its number.
     speeds_permille: BTreeMap<usize, u64>,
     /// Ids of the other machines, in the order of their first runs, and the names that are known.
     members: Vec<String>,

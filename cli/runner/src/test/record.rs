@@ -112,7 +112,7 @@ impl Record {
         let mut session = listing.environment.clone();
         session.retain(|name, _| is_of_session(&name.to_string_lossy()));
         record.session = VariableFingerprints::of(&session);
-        // Unless a test is seen to read them, it depends only on whether the services of a session are there.
+        // Unless its test is seen to read these, a verdict depends only on whether the services of a session are there.
         command.environment.retain(|name, value| {
             let name = name.to_string_lossy();
             if !is_of_session(&name) || listing.named_variables.iter().any(|it| *it == name) {
