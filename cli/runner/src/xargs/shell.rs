@@ -170,6 +170,7 @@ impl Scanner<'_> {
                 b' ' | b'\t' => words.push(std::mem::take(&mut word)),
                 b'<' | b'>' => {
                     words.push(std::mem::take(&mut word));
+                    self.needs_bash |= is_socket(self.rest);
                     if let Some(target) = self.rest.strip_prefix(b"&") {
                         // `>& log` names a file instead of a descriptor.
                         let first = target.iter().find(|it| !b" \t\"'".contains(it));
@@ -263,8 +264,7 @@ impl Scanner<'_> {
             self.needs_bash |= has_list(word)
                 || contains(word, "[^")
                 || word.starts_with(b"~+")
-                || word.starts_with(b"/dev/tcp/")
-                || word.starts_with(b"/dev/udp/");
+                || word.starts_with(b"~-");
         }
         let is_assignment = |word: &[u8]| word[name_length(word)..].starts_with(b"=");
         let mut words =
@@ -290,7 +290,14 @@ impl Scanner<'_> {
 }
 
 fn inert(byte: u8) -> u8 {
-    if b"{},*?[".contains(&byte) { INERT } else { byte }
+    if b"{},*?[~".contains(&byte) { INERT } else { byte }
+}
+
+/// Returns true if the text after `<` or `>` names a socket that bash opens. Quotes do not prevent that.
+fn is_socket(text: &[u8]) -> bool {
+    let target = text.trim_ascii_start().iter().filter(|byte| !b"\"'\\".contains(byte));
+    let start = Vec::from_iter(target.take("/dev/tcp/".len()).copied());
+    start == b"/dev/tcp/" || start == b"/dev/udp/"
 }
 
 /// Returns true if the text after an opening parenthesis is `(FORMULA))`, and not a subshell within a subshell.
@@ -329,9 +336,29 @@ fn has_option_of_bash(name: &[u8], arguments: &[&[u8]]) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
     use proptest::prelude::*;
+    use proptest::sample::select;
 
     use super::*;
+
+    const CONSTRUCTS: &[&str] = &[
+        "~+",
+        "~-",
+        "/dev/tcp/",
+        "/dev/udp/",
+        "[^",
+        "{a,b}",
+        "{1..3}",
+        "&>",
+        "<(",
+        "$RANDOM",
+        "x+=",
+        "[[",
+        "]=",
+        " ",
+        ">",
+    ];
 
     fn shell(text: &str) -> Shell {
         Shell::of(text.as_bytes(), &Surroundings::default())
@@ -366,6 +393,10 @@ mod tests {
             "kill -SIGTERM $!",
             "set -eo pipefail; a | b",
             "IFS=, read -ra x",
+            "ls ~+ ",
+            "ls ~-/x",
+            "exec 3<>/dev/tcp/$h/80",
+            "a > \"/dev/udp/$h/53\"",
         ] {
             assert_eq!(shell(text), Shell::Bash, "{text}");
         }
@@ -385,6 +416,8 @@ mod tests {
             "((a; b) | c)",
             "{ a; b; } # &> x",
             "f() { a; }; f",
+            "cat '~+' \"~-\" \\~+ ~/x",
+            "cat '/dev/tcp/a/1' /dev/udp/a/1 > '/dev/null'",
         ] {
             assert_eq!(shell(text), Shell::Posix, "{text}");
         }
@@ -395,6 +428,12 @@ mod tests {
         fn quoted_text_never_needs_bash(text in "[ -&(-~]{0,40}", any in "[ -~\n]{0,60}") {
             prop_assert_eq!(shell(&format!("cat '{text}'")), Shell::Posix);
             prop_assert_eq!(shell(&format!("a &> b; {any}")), Shell::Bash);
+        }
+
+        /// Random characters seldom spell a construct of bash.
+        #[test]
+        fn quoted_constructs_of_bash_are_text(parts in vec(select(CONSTRUCTS), 0..4)) {
+            prop_assert_eq!(shell(&format!("cat '{}'", parts.concat())), Shell::Posix);
         }
     }
 }
