@@ -14,6 +14,7 @@
 //! Every decision that uses an estimate has to end well if it is wrong.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
@@ -122,9 +123,13 @@ impl Default for Speed {
 }
 
 impl Speed {
+    /// Values that [`Speed::permille`] returns.
+    pub const PERMILLE: RangeInclusive<u32> = 10..=100_000;
+
     /// Returns the most likely speed, in thousandths.
     pub fn permille(self) -> u64 {
-        (libm::expf(self.0.mean) * 1000.0).round().clamp(10.0, 100_000.0) as u64
+        let (least, most) = Self::PERMILLE.into_inner();
+        (libm::expf(self.0.mean) * 1000.0).round().clamp(least as f32, most as f32) as u64
     }
 
     /// Returns true if the difference matters, and chance does not explain it.

@@ -108,8 +108,7 @@ impl Replay<'_> {
             text += "detection = 0 # a recording has the times at which outages were detected\n";
         }
         text += &group("here", 1, (slots, 1.0), &own_link);
-        let members = || mesh.members.iter().zip(trace.speeds.iter().copied());
-        let first_member = members().next().filter(|_| !mesh.runs_here);
+        let first_member = mesh.members.first().filter(|_| !mesh.runs_here);
         if first_member.is_some() {
             text += "memory = 1 # this machine executed no runs\n";
         }
@@ -117,13 +116,13 @@ impl Replay<'_> {
             text += &group(
                 "others",
                 self.hosts,
-                first_member.map_or((slots, 1.0), |(member, speed)| (member.cores, speed)),
+                first_member.map_or((slots, 1.0), |member| (member.cores, member.speed)),
                 &other_link,
             );
         }
         let mut kinds: BTreeMap<(Reverse<u32>, u64, String), u64> = BTreeMap::new();
-        for (member, speed) in members() {
-            let kind = (Reverse(member.cores), speed.to_bits(), churn(&member.outages));
+        for member in &mesh.members {
+            let kind = (Reverse(member.cores), member.speed.to_bits(), churn(&member.outages));
             *kinds.entry(kind).or_default() += 1;
         }
         for (number, ((Reverse(cores), speed, churn), count)) in (1..).zip(kinds) {

@@ -1,6 +1,6 @@
 //! Events of a trace, read one at a time: runs are stored, others only counted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::de::{self, SeqAccess, Visitor};
@@ -113,12 +113,6 @@ impl RunEvent {
 }
 
 impl TraceEvents {
-    /// Returns the numbers of the other machines.
-    pub(super) fn members(&self) -> BTreeSet<u64> {
-        let machines = self.runs.iter().chain(&self.lost).map(|run| run.machine);
-        machines.filter(|machine| *machine != HERE).collect()
-    }
-
     /// Returns the lease under which a run was executed.
     pub(super) fn lease(&self, run: &RunEvent) -> Option<LeaseTimes> {
         self.leases.get(&(run.machine, run.id())).copied()

@@ -32,6 +32,8 @@ pub struct RecordedMesh {
 pub struct RecordedMember {
     /// Largest number of runs that it executed at once.
     pub cores: u32,
+    /// Its speed, relative to that of the recording machine.
+    pub speed: f64,
     /// Seconds since the first thunk was ready at which it was lost, and at which it was back.
     pub outages: Vec<(f64, Option<f64>)>,
 }
@@ -46,13 +48,18 @@ pub(super) struct Traffic {
 
 impl RecordedMesh {
     /// Examines the events. `traffic` has an entry for each run.
-    pub(super) fn new(events: &TraceEvents, traffic: &[Traffic]) -> Self {
+    pub(super) fn new(
+        events: &TraceEvents,
+        traffic: &[Traffic],
+        speed_of: impl Fn(u64) -> f64,
+    ) -> Self {
         let mut machines: BTreeMap<u64, (Vec<&RunEvent>, Vec<&RunEvent>)> = BTreeMap::new();
         events.runs.iter().for_each(|run| machines.entry(run.machine).or_default().0.push(run));
         events.lost.iter().for_each(|run| machines.entry(run.machine).or_default().1.push(run));
         let runs_here = machines.remove(&HERE).is_some_and(|(runs, _)| !runs.is_empty());
-        let members = machines.values().map(|(runs, lost)| RecordedMember {
+        let members = machines.iter().map(|(machine, (runs, lost))| RecordedMember {
             cores: most_at_once(runs).max(most_at_once(lost)).max(1),
+            speed: speed_of(*machine),
             outages: outages(events, runs, lost),
         });
         let leases = events

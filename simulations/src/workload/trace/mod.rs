@@ -32,8 +32,6 @@ pub struct Trace {
     shared: Vec<InputGroup>,
     recorded: RecordedBuild,
     mesh: RecordedMesh,
-    /// Speed of each member of `mesh`, relative to that of the recording machine.
-    pub(crate) speeds: Vec<f64>,
     /// True if the node knew the times of most steps from an earlier build.
     pub(crate) has_history: bool,
     time: TimeSource,

@@ -1,10 +1,10 @@
 //! Reads trace files. Anybody may have written them, so the reader checks everything before use.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::path::Path;
 
 use mesh_protocol::name::ValueName;
+use mesh_protocol::sched::history::Speed;
 use serde::Deserialize;
 
 use super::events::{HERE, RunEvent, TraceEvents};
@@ -19,8 +19,6 @@ const SCHEMA: &str = "mesh-trace/1";
 const CLASS_CHARS: usize = 40;
 /// Maximum size of an object, in bytes (1 PiB). Larger sizes are mistakes.
 const BYTES_MAX: u64 = 1 << 50;
-/// Speeds that a node can estimate, in thousandths.
-const SPEEDS: RangeInclusive<u32> = 10..=100_000;
 
 /// Header, parsed first so that errors about other files name the missing schema.
 #[derive(Deserialize)]
@@ -72,8 +70,9 @@ pub(super) fn parse(text: &[u8]) -> Result<Trace, String> {
         None => return Err("no otherData.schema: not a trace of mesh build".to_owned()),
     }
     let File { mut other_data, trace_events } = parse_json(text)?;
-    if let Some(speed) = other_data.speeds_permille.values().find(|it| !SPEEDS.contains(it)) {
-        return Err(format!("a speed of {speed} thousandths; allowed: {SPEEDS:?}"));
+    let allowed = Speed::PERMILLE;
+    if let Some(speed) = other_data.speeds_permille.values().find(|it| !allowed.contains(it)) {
+        return Err(format!("a speed of {speed} thousandths; allowed: {allowed:?}"));
     }
     let sizes = other_data.objects.iter().map(|name| match name.digest().length {
         bytes if bytes <= BYTES_MAX => Ok(bytes),
@@ -92,12 +91,11 @@ pub(super) fn parse(text: &[u8]) -> Result<Trace, String> {
         shared: Vec::new(),
         recorded,
         mesh: RecordedMesh::default(),
-        speeds: Vec::from_iter(trace_events.members().into_iter().map(|it| other_data.speed(it))),
         has_history: 2 * remembered > trace_events.runs.len(),
         time: TimeSource::Wall,
     };
     let traffic = link(&trace_events.runs, &contents, &other_data, &mut trace)?;
-    trace.mesh = RecordedMesh::new(&trace_events, &traffic);
+    trace.mesh = RecordedMesh::new(&trace_events, &traffic, |machine| other_data.speed(machine));
     Ok(trace)
 }
 

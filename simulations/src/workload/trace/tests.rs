@@ -58,7 +58,8 @@ fn the_work_of_a_task_is_its_time_on_the_recording_machine() {
     file["otherData"]["speeds_permille"] = json!({ "1": 500, "2": 2000 });
     let trace = parse(&file).unwrap();
     assert_eq!([0, 1].map(|task| graph(&trace).task(TaskId(task)).work_s), [1.5, 6.0]);
-    assert_eq!((&trace.speeds[..], trace.has_history), (&[4.0][..], false));
+    let speeds = Vec::from_iter(trace.mesh.members.iter().map(|member| member.speed));
+    assert_eq!((speeds, trace.has_history), (vec![4.0], false));
     file["otherData"]["speeds_permille"]["1"] = json!(0);
     assert!(parse(&file).unwrap_err().contains("a speed of 0"));
 }
