@@ -2,11 +2,29 @@
 
 use std::fmt;
 
+use std::cmp::Ordering;
+
 use serde::{Deserialize, Serialize};
 
 /// A node, by its ed25519 public key. A libp2p peer id of that type has the same key.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PeerId(pub [u8; 32]);
+
+/// The order of the bytes. The first four decide most comparisons, and spare the many maps of peers a call of `memcmp`.
+impl Ord for PeerId {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let head = |&Self([a, b, c, d, ..]): &Self| u32::from_be_bytes([a, b, c, d]);
+        head(self).cmp(&head(other)).then_with(|| self.0.cmp(&other.0))
+    }
+}
+
+impl PartialOrd for PeerId {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl PeerId {
     /// Returns the first 16 digits, for display.
@@ -33,3 +51,23 @@ impl fmt::Debug for PeerId {
 /// others opened.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct StreamId(pub u64);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::random::Random;
+
+    /// Stored and signed maps of peers are in this order.
+    #[test]
+    fn peers_are_in_the_order_of_their_bytes() {
+        let mut random = Random::new(1);
+        for _ in 0..2000 {
+            let [a, b] = [(); 2].map(|()| {
+                PeerId(std::array::from_fn(|_| {
+                    if random.below(8) == 0 { random.bits() as u8 } else { 0 }
+                }))
+            });
+            assert_eq!(a.cmp(&b), a.0.cmp(&b.0));
+        }
+    }
+}

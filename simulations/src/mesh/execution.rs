@@ -29,10 +29,12 @@ impl MeshWorld<'_> {
 
     /// Removes an execution, and counts its core time.
     fn end_execution(&mut self, host: HostId, run: Execution) -> Option<RunningTask> {
-        let running = self.member(host)?.running.remove(&run)?;
+        let (graph, member) = (self.setup.graph, self.member(host)?);
+        let running = member.running.remove(&run)?;
+        let task = tasks::task_of(running.name);
+        member.running_memory -= u128::from(graph.task(task).memory);
         self.totals.busy_core_s += (self.queue.now() - running.since).seconds();
-        let graph = self.setup.graph;
-        self.stores[host.index()].unpin(graph, graph.inputs(tasks::task_of(running.name)));
+        self.stores[host.index()].unpin(graph, graph.inputs(task));
         Some(running)
     }
 }
@@ -86,8 +88,10 @@ impl MeshSim<'_> {
         let is_lie = matches!(run, Execution::Leased(_)) && self.liars.next_is_lie(host);
         let running =
             RunningTask { name: tasks::thunk_name(task), since: now, event: None, is_lie };
+        let memory = self.world.setup.graph.task(task).memory;
         if let Some(member) = self.world.member(host) {
             member.running.insert(run, running);
+            member.running_memory += u128::from(memory);
         }
         self.world.stores[host.index()].pin(self.world.setup.graph.inputs(task));
         self.world.check_memory_sum(host);

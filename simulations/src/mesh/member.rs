@@ -88,6 +88,8 @@ pub(super) struct SimMember {
     pub(super) fetches: BTreeMap<JobKey, Fetch>,
     pub(super) timer: Option<(SimTime, EventId)>,
     pub(super) running: BTreeMap<Execution, RunningTask>,
+    /// Memory that those need together.
+    pub(super) running_memory: u128,
     /// Streams that this member opened to requesters, with their positions in `MeshSim::streams`.
     pub(super) claimed: BTreeMap<StreamId, u32>,
     /// Streams that workers opened to this member.
@@ -137,6 +139,7 @@ impl SimMember {
             fetches: BTreeMap::new(),
             timer: None,
             running: BTreeMap::new(),
+            running_memory: 0,
             claimed: BTreeMap::new(),
             served: BTreeMap::new(),
             next_served: 0,

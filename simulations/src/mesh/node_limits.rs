@@ -99,9 +99,7 @@ impl MeshWorld<'_> {
         let Some(member) = self.members[host.index()].as_ref().filter(|_| memory < u64::MAX) else {
             return;
         };
-        let needs =
-            member.running.values().map(|it| self.setup.graph.task(tasks::task_of(it.name)).memory);
-        if needs.fold(0, u64::saturating_add) > memory {
+        if member.running_memory > memory.into() {
             self.limits.insert(Limit::MemorySum);
         }
     }
