@@ -78,15 +78,19 @@ def meshes(hosts: int) -> dict[str, list[str]]:
     # The user's cores check the results of the volunteers.
     checkers = ["platform.hosts.0.memory=1 GB", f"platform.hosts.0.cores={max(1, hosts // 4)}"]
     links = [f"platform.hosts.{at}.access={{ bandwidth = '{it} Mbit/s' }}" for at, it in enumerate((1000, 100))]
+    unequal = "workload.work={ distribution = 'lognormal', mean = 100, cv = 0.3 }"
+    volunteers = [*rounds(4), "platform.hosts.1.role=volunteer", *checkers]
     return {
         "2 tasks per host, no speculation": [*rounds(2), "speculation=none"],
         "10 tasks per host, no speculation": [*rounds(10), "speculation=none"],
         "2 tasks per host": rounds(2),
         "10 tasks per host": rounds(10),
-        "4 tasks per host, unequal": [*rounds(4), "workload.work={ distribution = 'lognormal', mean = 100, cv = 0.3 }"],
+        "4 tasks per host, unequal": [*rounds(4), unequal],
         "4 tasks per host, with data": [*rounds(4), *links, "workload.input=200 kB", "workload.output=200 kB"],
         "4 tasks per host, churn": [*rounds(4), f"platform.hosts.1.churn={{ up = {up}, down = {down} }}"],
-        "4 tasks per host, volunteers": [*rounds(4), "platform.hosts.1.role=volunteer", *checkers],
+        "4 tasks per host, volunteers": volunteers,
+        "4 tasks per host, volunteers, unequal": [*volunteers, unequal],
+        "4 tasks per host, volunteers, unequal, one ticket": [*volunteers, unequal, "platform.hosts.1.tickets=1"],
     }
 
 

@@ -1,7 +1,7 @@
 //! Keys whose entries in an index are out of date.
 
 /// Number of keys beyond which the whole index counts as out of date. It bounds the memory while nobody reads the index.
-const KEYS_MAX: usize = 1024;
+const KEYS_MAX: usize = 8192;
 
 /// Keys that have changed since the last [`Changes::take`]. `None` stands for all keys.
 #[derive(Debug)]
@@ -17,9 +17,11 @@ impl<K: Ord> Changes<K> {
     pub(crate) const ALL: Self = Self(None);
 
     pub(crate) fn insert(&mut self, key: K) {
-        match &mut self.0 {
-            Some(keys) if keys.len() < KEYS_MAX => keys.push(key),
-            all => *all = None,
+        let Some(keys) = &mut self.0 else { return };
+        keys.push(key);
+        if keys.len() > KEYS_MAX {
+            // A few keys may have changed often.
+            self.0 = self.take().filter(|keys| keys.len() <= KEYS_MAX / 2);
         }
     }
 
@@ -53,6 +55,8 @@ mod tests {
         let mut changes = Changes::default();
         changes.extend([2, 1, 2]);
         assert_eq!(changes.take(), Some(vec![1, 2]));
+        changes.extend((0..3 * KEYS_MAX).map(|key| key % 2));
+        assert_eq!(changes.take(), Some(vec![0, 1]));
         changes.extend(0..=KEYS_MAX);
         assert_eq!(changes.take(), None);
         assert_eq!(changes.take(), Some(Vec::new()));

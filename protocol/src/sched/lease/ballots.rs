@@ -102,6 +102,9 @@ impl Leases {
 
     /// Resumes the deferred results whose wait has ended.
     pub(super) fn resume_deferred(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        if self.schedule.verifier.has_deferred() {
+            self.schedule.refresh(now);
+        }
         let Schedule { table, verifier, .. } = &mut self.schedule;
         for due in verifier.take_due(|lease| table.lease(lease).is_some(), effects) {
             let Some(granted) = self.schedule.table.lease_mut(due.lease) else { continue };

@@ -9,7 +9,6 @@ use super::task::Task;
 use crate::disclosure::Audience;
 use crate::sched::changes::Changes;
 use crate::sched::force::RunId;
-use crate::sched::reputation::Trust;
 use crate::time::Time;
 use crate::wire::admission::Cohort;
 use crate::wire::offer::ResourceClass;
@@ -111,7 +110,7 @@ impl Schedule {
     /// Returns true if the part of a claimant depends on the time, or on the session or the command of the task.
     fn is_volatile(&self, now: Time, claimant: &Claimant) -> bool {
         claimant.peer.is_none_or(|peer| {
-            matches!(self.record.reputations().trust(now, Some(peer)), Trust::Nothing(_))
+            self.is_resting(now, claimant)
                 || !self.is_new(claimant) && !self.verifier.volunteers().is_blameless(peer)
         })
     }

@@ -29,6 +29,8 @@ pub(super) struct Granter {
     next_grant: Option<Time>,
     /// Time at which a free slot is compared with faster machines again, to which it has left all thunks.
     next_plan: Option<Time>,
+    /// Claimant that could run the last doubted thunk. It spares a search among thousands of volunteers.
+    checker: ClaimantId,
 }
 
 impl Granter {
@@ -40,6 +42,7 @@ impl Granter {
             preference_deadline: None,
             next_grant: None,
             next_plan: None,
+            checker: ClaimantId::Own,
         }
     }
 
@@ -247,21 +250,30 @@ impl Granter {
         let Some(own) = schedule.table.claimant(ClaimantId::Own).map(|own| own.capabilities) else {
             return;
         };
-        let (mut next, mut able) = (RunId(0), ClaimantId::Own);
-        while let Some((run, since)) = schedule.verifier.next_doubted(next)
+        if schedule.verifier.doubts.is_empty() {
+            return;
+        }
+        schedule.refresh(now);
+        let mut next = RunId(0);
+        while let Some((run, since)) = schedule.verifier.doubts.next_unattended(next)
             && schedule.table.own_cores() < schedule.check_slots.max(1)
         {
             next = RunId(run.0 + 1);
             let Some(task) = schedule.table.task(run).filter(|task| task.leases.is_empty()) else {
+                schedule.verifier.doubts.set_leased(run);
                 continue;
             };
-            // The claimant that could run the previous thunk spares a search among hundreds of volunteers.
             let could = |id: &ClaimantId| {
                 schedule.table.claimant(*id).is_some_and(|it| schedule.could_run(now, task, it))
             };
-            let found = [able].into_iter().chain(schedule.table.claimants().ids()).find(could);
+            let found =
+                [self.checker].into_iter().chain(schedule.table.claimants().ids()).find(could);
             if let Some(id) = found {
-                able = id;
+                self.checker = id;
+                // The slots of a session on this machine change without a change of the claimant.
+                if id != ClaimantId::Own || task.session.is_none() {
+                    schedule.verifier.doubts.attend(run, id);
+                }
                 continue;
             }
             if schedule.check_slots > 0 && task.class.fits(&own) {

@@ -21,11 +21,12 @@ use crate::wire::offer::ResourceClass;
 /// Interval of the checks for late and stuck leases while slots are idle.
 pub(super) const CHECK_INTERVAL: Span = Span::from_us(limits::LEASE_STALE.us() / 2);
 
-/// Number of leases beyond which checks become rarer and smaller, so that their CPU time per second stays bounded.
-const LEASES_MANY: usize = 600;
+/// Number of visits, to leases and to idle claimants, beyond which checks become rarer and smaller, so that their CPU
+/// time per second stays bounded.
+const VISITS_MANY: usize = 600;
 
-/// Pause after a check for each further lease.
-const REST_PER_LEASE: Span = Span::from_us(200);
+/// Pause after a check for each further visit.
+const REST_PER_VISIT: Span = Span::from_us(200);
 
 /// Maximum number of idle claimants that one check compares with all runs.
 const OVERTAKERS_MAX: usize = 8;
@@ -172,7 +173,11 @@ impl IdleSlots {
         let all = runs.overview(now, self.batch_thunks);
         let late = runs.late_leases(now, &all);
         let stuck = runs.stuck_leases(now, is_budgeted && !late.is_empty());
-        let [late, stuck] = self.relieve(schedule, now, [late, stuck], (&all, allowance), effects);
+        let is_public =
+            |it| schedule.table.lease(it).is_some_and(|it| schedule.verifier.is_public(it.run));
+        let mut round = Round::new(late.leases().chain(stuck.leases()).any(is_public));
+        let wanted = ([late, stuck], &mut round);
+        let [late, stuck] = self.relieve(schedule, now, wanted, (&all, allowance), effects);
         schedule.summarise(now);
         schedule.check_summaries();
         // Late leases without a slot are offered to other members.
@@ -194,8 +199,9 @@ impl IdleSlots {
             now + steady.filter(|_| !schedule.table.leases().is_empty()).unwrap_or_default();
         let until = schedule.next_room(now).map_or(steady, |room| room.min(steady));
         self.steady = Some((schedule.table.version(), until));
-        let further = schedule.table.leases().len().saturating_sub(LEASES_MANY);
-        self.rests_until = now + REST_PER_LEASE.saturating_mul(further as u64);
+        let visits = schedule.table.leases().len() + round.passed.len();
+        self.rests_until =
+            now + REST_PER_VISIT.saturating_mul(visits.saturating_sub(VISITS_MANY) as u64);
     }
 
     /// Gives stuck leases, and copies of late ones, to the idle claimants in turn. Returns those that still want a slot.
@@ -203,17 +209,17 @@ impl IdleSlots {
         &mut self,
         schedule: &mut Schedule,
         now: Time,
-        [mut late, mut stuck]: [Wanted; 2],
+        ([mut late, mut stuck], round): ([Wanted; 2], &mut Round),
         (all, mut allowance): (&Overview, Span),
         effects: &mut Vec<Effect>,
     ) -> [Wanted; 2] {
         let is_budgeted = self.speculation.follows_progress();
         let mut copies = self.speculation.copies_max(all).saturating_sub(all.copies);
-        let (mut round, share) = (Round::default(), allowance / (late.len() as u64 + 1));
+        let share = allowance / (late.len() as u64 + 1);
         // With the number of late leases for which it was computed.
         let mut price = (usize::MAX, Price::Free);
         while !(stuck.is_empty() && late.is_empty()) {
-            let Some(id) = next_idle(schedule, now, &mut round) else { break };
+            let Some(id) = next_idle(schedule, now, round) else { break };
             while let Some((run, ())) = stuck.pop_with(schedule, now, id, |granted| {
                 (!schedule.is_worth_waiting(now, granted, schedule.table.claimant(id)?))
                     .then_some(())
@@ -273,8 +279,8 @@ impl IdleSlots {
         let is_own_idle = schedule.free_cores(now, ClaimantId::Own, FillTarget::Slots).is_some();
         self.own_idle_since = is_own_idle.then(|| self.own_idle_since.unwrap_or(now));
         let mut round = Round::default();
-        let leases = schedule.table.leases().len().max(LEASES_MANY);
-        while round.passed.len() < (OVERTAKERS_MAX * LEASES_MANY / leases).max(1)
+        let leases = schedule.table.leases().len().max(VISITS_MANY);
+        while round.passed.len() < (OVERTAKERS_MAX * VISITS_MANY / leases).max(1)
             && let Some(id) = next_idle(schedule, now, &mut round)
         {
             schedule.summarise(now);

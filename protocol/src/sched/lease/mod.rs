@@ -46,6 +46,8 @@ mod claimant;
 mod claimants;
 mod confirmation;
 mod copies;
+mod deferrals;
+mod doubts;
 mod failures;
 mod finish_time;
 mod grant;
@@ -551,6 +553,7 @@ impl Leases {
         self.idle.plan_check(&self.schedule.table, now);
         self.schedule.refresh(now);
         self.schedule.check_openings(now);
+        self.schedule.check_doubts(now);
     }
 
     fn on_ready(&mut self, now: Time, mut task: Task, effects: &mut Vec<Effect>) {

@@ -11,9 +11,11 @@ use super::claimant::{Claimant, ClaimantId};
 use super::probation::Newcomer;
 use super::schedule::{FillTarget, Schedule};
 use super::starvation::RESERVE_WAIT;
+use crate::peer::StreamId;
 use crate::sched::history::Speed;
 use crate::sched::reputation::Trust;
 use crate::time::Time;
+use crate::wire::admission::Cohort;
 
 /// Preferred, own and directly connected claimants first, then the class of the speed, the share of free slots, the speed
 /// and the id. The greatest is served first.
@@ -35,6 +37,7 @@ enum Tier {
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 struct Opening {
     tier: Tier,
+    cohort: Option<Cohort>,
     /// Rank for each target for which it has room.
     ranks: [Option<Rank>; 3],
     /// Order of its speed, if it has a free slot.
@@ -48,6 +51,16 @@ struct Opening {
     expires: Option<Time>,
 }
 
+/// Returns each ticket of an index once. `last` is the greatest value that can follow a ticket.
+fn tickets<K: Ord + Copy>(index: &BTreeSet<(Cohort, K)>, last: K) -> impl Iterator<Item = Cohort> {
+    let next = move |(cohort, _): &&(Cohort, K)| {
+        index.range((Bound::Excluded((*cohort, last)), Bound::Unbounded)).next()
+    };
+    std::iter::successors(index.first(), next).map(|(cohort, _)| *cohort)
+}
+
+const LAST_ID: ClaimantId = ClaimantId::Stream(StreamId(u64::MAX));
+
 /// Indexes of the claimants that [may have free cores](super::claimants::Claimants::with_free_cores).
 #[derive(Default)]
 pub(super) struct Openings {
@@ -57,6 +70,10 @@ pub(super) struct Openings {
     speeds: BTreeSet<(i32, ClaimantId)>,
     /// New volunteers with a free slot: all, and those whose turn has come.
     newcomers: [BTreeSet<Seniority>; 2],
+    /// The new volunteers whose turn has come, and the proven ones with room, by ticket. Thousands may share one, and
+    /// none of them can check the results of another.
+    due_by_ticket: BTreeSet<(Cohort, Seniority)>,
+    proven_by_ticket: BTreeSet<(Cohort, ClaimantId)>,
     /// Number of openings of [`Tier::New`].
     new_len: usize,
     reserves: BTreeSet<ClaimantId>,
@@ -73,6 +90,14 @@ pub(super) struct Round {
     pub(super) passed: BTreeSet<ClaimantId>,
     /// Rank above which all have had their turn, with the version and the last tier for which that holds.
     position: Option<((u64, Tier), Rank)>,
+    /// True if volunteers get no turn.
+    is_private: bool,
+}
+
+impl Round {
+    pub(super) fn new(includes_volunteers: bool) -> Self {
+        Self { is_private: !includes_volunteers, ..Self::default() }
+    }
 }
 
 /// Replaces the entry of one claimant in an index.
@@ -106,7 +131,12 @@ impl Openings {
         }
         let [all, due] = &mut self.newcomers;
         replace(all, both.map(|it| Some((it.newcomer?.missing, id))));
-        replace(due, both.map(|it| Some((it.newcomer.filter(|it| it.is_due)?.missing, id))));
+        let turn = |it: &Opening| Some((it.newcomer.filter(|it| it.is_due)?.missing, id));
+        replace(due, both.map(turn));
+        replace(&mut self.due_by_ticket, both.map(|it| it.cohort.zip(turn(it))));
+        let is_proven = |it: &Opening| it.tier == Tier::Proven && it.ranks != [None; 3];
+        let proven = both.map(|it| Some((it.cohort.filter(|_| is_proven(it))?, id)));
+        replace(&mut self.proven_by_ticket, proven);
         self.new_len += usize::from(new.tier == Tier::New);
         self.new_len -= usize::from(old.tier == Tier::New);
         replace(&mut self.speeds, both.map(|it| Some((it.speed?, id))));
@@ -120,13 +150,28 @@ impl Openings {
     }
 
     /// Returns the new volunteer with a free slot that follows another one.
-    pub(super) fn next_newcomer(
+    pub(super) fn next_newcomer(&self, after: Option<Seniority>) -> Option<Seniority> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.newcomers[0].range((from, Bound::Unbounded)).next().copied()
+    }
+
+    /// Like [`Self::next_newcomer`], among those whose turn has come and whose ticket is wanted.
+    pub(super) fn next_due_newcomer(
         &self,
         after: Option<Seniority>,
-        is_due: bool,
+        is_wanted: impl Fn(Cohort) -> bool,
     ) -> Option<Seniority> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.newcomers[usize::from(is_due)].range((from, Bound::Unbounded)).next().copied()
+        let next @ (_, id) = *self.newcomers[1].range((from, Bound::Unbounded)).next()?;
+        if self.all.get(&id)?.cohort.is_some_and(&is_wanted) {
+            return Some(next);
+        }
+        let wanted =
+            tickets(&self.due_by_ticket, (Some(u32::MAX), LAST_ID)).filter(|it| is_wanted(*it));
+        let firsts = wanted.filter_map(|cohort| {
+            self.due_by_ticket.range((cohort, next)..).next().filter(|(of, _)| *of == cohort)
+        });
+        firsts.map(|(_, seniority)| *seniority).min()
     }
 
     /// Returns the claimants that have a reserve.
@@ -138,6 +183,7 @@ impl Openings {
 impl Schedule {
     /// Updates the openings, and passes the changes of claimants on to the other indexes.
     pub(super) fn refresh(&mut self, now: Time) {
+        self.verifier.on_leases_ended(self.table.take_ended());
         let claimants = self.table.claimants_mut();
         claimants.invalidate_peers(self.record.reputations_mut().take_changes());
         let volunteers = self.verifier.take_changes();
@@ -148,9 +194,13 @@ impl Schedule {
         self.census.stale.merge(stale.as_ref().map(|ids| ids.iter().copied()));
         self.summaries.stale_holders.merge(stale.as_ref().map(|ids| ids.iter().copied()));
         let stale = stale.unwrap_or_else(|| {
+            self.verifier.doubts.wake_all();
             self.openings.all.keys().copied().chain(self.table.claimants().ids()).collect()
         });
         for id in stale {
+            if self.verifier.doubts.relies_on(id) && !self.is_dependable(now, id) {
+                self.verifier.doubts.wake_for_claimant(id);
+            }
             let claimant = self.table.claimants().get_with_free_cores(id);
             let opening = claimant.map(|claimant| self.opening(now, id, claimant));
             self.openings.set(id, opening);
@@ -175,6 +225,7 @@ impl Schedule {
         let is_idle = claimant.window.slots > claimant.cores;
         Opening {
             tier,
+            cohort: claimant.cohort,
             ranks,
             speed: has_slot.then(|| claimant.speed.order()),
             newcomer: (has_slot && tier == Tier::New)
@@ -214,7 +265,8 @@ impl Schedule {
         round: &mut Round,
     ) -> Option<ClaimantId> {
         self.refresh(now);
-        let state @ (_, last) = (self.openings.version, self.last_tier());
+        let last = if round.is_private { Tier::Trusted } else { self.last_tier() };
+        let state = (self.openings.version, last);
         let position = round.position.filter(|(of, _)| *of == state);
         let to = position.map_or(Bound::Unbounded, |(_, rank)| Bound::Included(rank));
         let firsts = self.openings.ranks[..=last as usize].iter().filter_map(|by_target| {
@@ -233,14 +285,18 @@ impl Schedule {
         let open = || {
             queues.searched_for_volunteers().filter(|run| self.resumption.awaits(*run).is_none())
         };
-        if !queues.is_empty() && open().next().is_none() {
-            Tier::Trusted
-        } else if admits_new
-            && (queues.is_empty() || open().any(|run| !self.verifier.has_ballots(run)))
-        {
+        let has_work_for_proven = || {
+            let mut tickets = tickets(&self.openings.proven_by_ticket, LAST_ID);
+            let Some(first) = tickets.next() else { return false };
+            let has_other = tickets.next().is_some();
+            open().any(|run| has_other || !self.verifier.has_ballot_of(run, first))
+        };
+        if admits_new && (queues.is_empty() || open().any(|run| !self.verifier.has_ballots(run))) {
             Tier::New
-        } else {
+        } else if queues.is_empty() || has_work_for_proven() {
             Tier::Proven
+        } else {
+            Tier::Trusted
         }
     }
 

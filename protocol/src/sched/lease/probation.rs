@@ -9,6 +9,7 @@ use super::Effect;
 use super::claimant::{Claimant, ClaimantId};
 use super::schedule::{FillTarget, Schedule};
 use crate::time::Time;
+use crate::wire::admission::Cohort;
 
 /// Progress of a new volunteer. Those without any result are served first, then those that are closest to their proof:
 /// one proven volunteer helps a build, and several half-proven ones do not.
@@ -58,13 +59,19 @@ impl Schedule {
         let (mut leases, mut last) = (self.census.leases, None);
         while (is_unlimited || self.spare_checkers(None, leases) > 0)
             && self.has_first_runs(is_directed)
-            && let Some((missing, id)) = self.openings.next_newcomer(last, !is_unlimited)
+            && let Some((missing, id)) = match is_unlimited {
+                true => self.openings.next_newcomer(last),
+                false => self
+                    .openings
+                    .next_due_newcomer(last, |it| self.spare_checkers(Some(it), leases) > 0),
+            }
         {
             last = Some((missing, id));
+            let cohort = self.table.claimant(id).and_then(|it| it.cohort);
             let leases_max = match (is_unlimited, missing) {
                 (true, _) => usize::MAX,
-                (false, None) => self.spare_checkers(Some(id), leases).min(1),
-                (false, Some(_)) => self.spare_checkers(Some(id), leases),
+                (false, None) => self.spare_checkers(cohort, leases).min(1),
+                (false, Some(_)) => self.spare_checkers(cohort, leases),
             };
             leases += match is_directed {
                 true => self.invite(now, id, leases_max),
@@ -75,9 +82,8 @@ impl Schedule {
         unlimited.filter(|_| !is_unlimited && self.table.queues().public_len() > 0)
     }
 
-    /// Returns the number of further leases that the checkers can repeat for a new volunteer, or at best for any.
-    fn spare_checkers(&self, id: Option<ClaimantId>, leases: usize) -> usize {
-        let cohort = id.and_then(|id| self.table.claimant(id)?.cohort);
+    /// Returns the number of further leases that the checkers can repeat for a ticket, or at best for any.
+    fn spare_checkers(&self, cohort: Option<Cohort>, leases: usize) -> usize {
         let checkers = self.census.checkers(cohort, self.check_slots);
         let waiting = self.verifier.volunteers().waiting();
         checkers.min((2 * checkers).saturating_sub(waiting)).saturating_sub(leases)

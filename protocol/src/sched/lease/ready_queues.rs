@@ -132,21 +132,26 @@ impl ReadyQueues {
 
     /// Returns all thunks that a search for a volunteer may examine.
     pub(super) fn searched_for_volunteers(&self) -> impl Iterator<Item = RunId> {
-        self.public
-            .values()
-            .flat_map(|queue| queue.iter().take(SEARCHED_MAX))
-            .map(|(_, _, run)| *run)
+        let first = self.public.values().flat_map(|queue| queue.iter().take(SEARCHED_MAX));
+        self.last_public().chain(first.map(|(_, _, run)| *run))
     }
 
     /// Returns the first [`limits::LEASE_CHOICE`] thunks that the machine can run and that `wanted`
-    /// accepts, in the order of the policy.
+    /// accepts, in the order of the policy. A volunteer that finds none gets the last ones: the second runs that its
+    /// ticket may not take can fill the head of a queue.
     pub(super) fn first_for(
         &self,
         machine: &Capabilities,
         is_volunteer: bool,
         wanted: impl Fn(RunId) -> bool,
     ) -> Vec<QueuePosition> {
-        search(if is_volunteer { &self.public } else { &self.queues }, machine, wanted)
+        let queues = if is_volunteer { &self.public } else { &self.queues };
+        let first = search(queues.iter().map(from_head), machine, &wanted);
+        if !first.is_empty() || !is_volunteer {
+            return first;
+        }
+        let long = queues.iter().filter(|(_, queue)| queue.len() > SEARCHED_MAX);
+        search(long.map(|(class, queue)| (class, queue.iter().rev())), machine, wanted)
     }
 
     /// Like [`Self::first_for`], for this machine. Searches only the sessions that have a free slot.
@@ -157,19 +162,25 @@ impl ReadyQueues {
         wanted: impl Fn(RunId) -> bool,
     ) -> Vec<QueuePosition> {
         let open = self.by_session.iter().filter(|(session, _)| has_slot(**session));
-        search(open.flat_map(|(_, queues)| queues), machine, wanted)
+        search(open.flat_map(|(_, queues)| queues).map(from_head), machine, wanted)
     }
 }
 
+fn from_head<'a>(
+    (class, queue): (&'a ResourceClass, &'a BTreeSet<QueuePosition>),
+) -> (&'a ResourceClass, impl Iterator<Item = &'a QueuePosition>) {
+    (class, queue.iter())
+}
+
 fn search<'a>(
-    queues: impl IntoIterator<Item = (&'a ResourceClass, &'a BTreeSet<QueuePosition>)>,
+    queues: impl Iterator<Item = (&'a ResourceClass, impl Iterator<Item = &'a QueuePosition>)>,
     machine: &Capabilities,
     wanted: impl Fn(RunId) -> bool,
 ) -> Vec<QueuePosition> {
     let mut found: Vec<QueuePosition> = Vec::new();
     for (class, queue) in queues {
         if class.fits(machine) {
-            let seen = queue.iter().take(SEARCHED_MAX);
+            let seen = queue.take(SEARCHED_MAX);
             let wanted = seen.filter(|(_, _, run)| wanted(*run));
             found.extend(wanted.take(limits::LEASE_CHOICE));
         }
@@ -243,4 +254,26 @@ pub(super) fn trees(thunk: &Thunk) -> impl Iterator<Item = ValueName> {
         (Source::Value(name), InputMode::Tree) => Some(*name),
         _ => None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::thunk::Platform;
+
+    #[test]
+    fn a_volunteer_finds_work_behind_any_number_of_runs_that_it_may_not_take() {
+        let machine = Capabilities::new(Platform::X86_64Linux, 4, 1 << 20);
+        let (class, mut queues) =
+            (ResourceClass::for_platform(Platform::X86_64Linux), ReadyQueues::default());
+        (0..1000).for_each(|run| queues.insert(class, (0, run, RunId(run)), None, true));
+        for (barred, first) in [(10, Some(10)), (999, Some(999)), (1000, None)] {
+            let found = queues.first_for(&machine, true, |run| run.0 >= barred);
+            assert_eq!(found.first().map(|(_, _, run)| run.0), first);
+            assert_eq!(
+                queues.searched_for_volunteers().any(|run| run.0 >= barred),
+                first.is_some()
+            );
+        }
+    }
 }

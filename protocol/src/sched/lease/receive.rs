@@ -34,7 +34,8 @@ impl Leases {
         self.schedule.record_contact(now);
         let wait = match self.schedule.record.reputations().trust(now, Some(peer)) {
             Trust::Nothing(until) => until - now,
-            _ if self.schedule.table.claimants().len() > limits::CLAIMANTS => limits::OFFER_LIFE,
+            // Thousands may be refused, and few places become free.
+            _ if self.schedule.table.claimants().len() > limits::CLAIMANTS => limits::BACKOFF_MAX,
             _ => {
                 let mut claimant = Claimant::new(now, Some(peer), open.capabilities, open.window);
                 if let Some(grant) = grant {

@@ -39,7 +39,7 @@ impl FillTarget {
 }
 
 /// Numbers of tasks and of claimants up to which the invariants are checked. Each check visits all of them.
-const CHECKED_MAX: usize = 64;
+pub(super) const CHECKED_MAX: usize = 64;
 const CHECKED_CLAIMANTS_MAX: usize = 16;
 
 /// The parts that every choice of a lease consults. Changes that concern several of them are made here.
@@ -229,7 +229,7 @@ impl Schedule {
             }
             FillTarget::Queues | FillTarget::Slots | FillTarget::Reserves => claimant.window.slots,
         };
-        if window <= claimant.cores {
+        if window <= claimant.cores || claimant.leases.len() >= limits::CLAIM_LEASES {
             return None;
         }
         let trust = self.record.reputations().trust(now, claimant.peer);
@@ -256,8 +256,22 @@ impl Schedule {
     pub(super) fn could_run(&self, now: Time, task: &Task, claimant: &Claimant) -> bool {
         self.table.slots_for(task, claimant) > 0
             && task.class.fits(&claimant.capabilities)
-            && !matches!(self.record.reputations().trust(now, claimant.peer), Trust::Nothing(_))
+            && !self.is_resting(now, claimant)
             && self.verifier.admits(task.run, claimant)
+    }
+
+    pub(super) fn is_resting(&self, now: Time, claimant: &Claimant) -> bool {
+        matches!(self.record.reputations().trust(now, claimant.peer), Trust::Nothing(_))
+    }
+
+    /// Returns true if a claimant [could run](Self::could_run) all that it could before, except in a session.
+    pub(super) fn is_dependable(&self, now: Time, id: ClaimantId) -> bool {
+        let claimant = self.table.claimant(id).filter(|it| it.cohort.is_none());
+        claimant.is_some_and(|it| it.window.slots > 0 && !self.is_resting(now, it))
+    }
+
+    pub(super) fn is_queued(&self, run: RunId) -> bool {
+        self.table.task(run).is_some_and(|task| task.leases.is_empty())
     }
 
     /// Returns true if a claimant has a free slot for a run, and may get it.
@@ -314,6 +328,17 @@ impl Schedule {
 
     pub(super) fn checks_claimants(&self) -> bool {
         cfg!(debug_assertions) && self.table.claimants().len() <= CHECKED_CLAIMANTS_MAX
+    }
+
+    /// Checks after a refresh that no doubted run has missed a change.
+    pub(super) fn check_doubts(&self, now: Time) {
+        if self.checks_tasks() {
+            let could_run = |run, id| {
+                let both = self.table.task(run).zip(self.table.claimant(id));
+                both.is_some_and(|(task, claimant)| self.could_run(now, task, claimant))
+            };
+            self.verifier.doubts.check_invariants(|run| self.is_queued(run), could_run);
+        }
     }
 
     /// Checks the invariants after each event, in builds with assertions.

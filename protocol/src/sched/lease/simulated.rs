@@ -48,10 +48,6 @@ impl Leases {
 }
 
 impl Schedule {
-    fn is_queued(&self, run: RunId) -> bool {
-        self.table.task(run).is_some_and(|task| task.leases.is_empty())
-    }
-
     /// Returns true if a claimant is barred from no program.
     pub(super) fn takes_any_run(&self, id: ClaimantId) -> bool {
         let peer = self.table.claimant(id).and_then(|claimant| claimant.peer);
@@ -68,9 +64,10 @@ impl Schedule {
 
     /// Leases the second runs that results of volunteers need, before the driver fills the slots.
     pub(super) fn grant_doubted(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        self.refresh(now);
         for target in [FillTarget::Slots, FillTarget::Queues] {
             let mut next = RunId(0);
-            while let Some((run, _)) = self.verifier.next_doubted(next)
+            while let Some(run) = self.verifier.doubts.next_queued(next)
                 && self.next_claimant(now, target, &mut Round::default()).is_some()
             {
                 next = RunId(run.0 + 1);
@@ -82,6 +79,9 @@ impl Schedule {
                     if self.can_take(now, run, id, target) {
                         self.grant(now, run, id, effects);
                     }
+                }
+                if !self.is_queued(run) {
+                    self.verifier.doubts.set_leased(run);
                 }
             }
         }

@@ -3,7 +3,7 @@
 //! While slots are idle, a check visits all leases several times, up to 16 times a second. With summaries, a visit
 //! needs no lookup, and only the leases that have changed are joined again.
 
-use super::claimant::ClaimantId;
+use super::claimant::{Claimant, ClaimantId};
 use super::copies::Purpose;
 use super::own_slots::SessionId;
 use super::schedule::Schedule;
@@ -112,17 +112,14 @@ impl Schedule {
     pub(super) fn summarise(&mut self, now: Time) {
         self.refresh(now);
         let (leases, holders) = (self.table.take_stale(), self.summaries.stale_holders.take());
-        let Some(((mut leases, holders), learnt)) =
+        let Some(((leases, holders), learnt)) =
             leases.zip(holders).zip(self.summaries.learnt.take())
         else {
             let all = self.table.leases().keys().filter_map(|lease| self.summary(*lease));
             self.summaries.all = all.collect();
             return;
         };
-        let holders = holders.into_iter().filter_map(|id| self.table.claimant(id));
-        leases.extend(holders.flat_map(|holder| &holder.leases));
-        leases.sort_unstable();
-        leases.dedup();
+        holders.into_iter().for_each(|id| self.update_holder(id));
         let mut ended = Vec::new();
         for lease in leases {
             match (self.summaries.position(lease), self.summary(lease)) {
@@ -140,17 +137,33 @@ impl Schedule {
         }
     }
 
+    /// Updates the facts about a holder alone, because it may have a thousand leases.
+    fn update_holder(&mut self, id: ClaimantId) {
+        let Some(claimant) = self.table.claimant(id) else { return };
+        let holder = Some(self.holder(claimant));
+        // Its later leases are not summarised yet, and the earlier ones agree.
+        for lease in &claimant.leases {
+            let Ok(at) = self.summaries.position(*lease) else { break };
+            if std::mem::replace(&mut self.summaries.all[at].holder, holder) == holder {
+                break;
+            }
+        }
+    }
+
+    fn holder(&self, claimant: &Claimant) -> Holder {
+        Holder {
+            speed: claimant.speed,
+            is_preferred: self.preference.includes(claimant.peer),
+            is_overfull: claimant.cores > claimant.window.slots,
+            reports: claimant.resumes || claimant.peer.is_none(),
+        }
+    }
+
     fn summary(&self, lease: LeaseId) -> Option<Summary> {
         let granted = self.table.lease(lease)?;
         let task = self.table.task(granted.run)?;
         let at = |lease: Option<&LeaseId>| Some(self.table.lease(*lease?)?.at);
         let (first, last) = at(task.leases.first()).zip(at(task.leases.last()))?;
-        let holder = self.table.claimant(granted.claimant).map(|it| Holder {
-            speed: it.speed,
-            is_preferred: self.preference.includes(it.peer),
-            is_overfull: it.cores > it.window.slots,
-            reports: it.resumes || it.peer.is_none(),
-        });
         Some(Summary {
             lease,
             run: granted.run,
@@ -159,7 +172,7 @@ impl Schedule {
             class: task.class,
             session: task.session,
             claimant: granted.claimant,
-            holder,
+            holder: self.table.claimant(granted.claimant).map(|it| self.holder(it)),
             at: granted.at,
             started: granted.started,
             relief_at: granted.relief_at(),

@@ -28,6 +28,8 @@ pub(super) struct LeaseTable {
     granted: BTreeMap<LeaseId, ActiveLease>,
     /// Leases whose [summaries](super::summaries) may have changed, besides those of changed claimants.
     stale: Changes<LeaseId>,
+    /// Runs that have lost a lease.
+    ended: Changes<RunId>,
     claimants: Claimants,
     own: OwnSlots,
     counts: LeaseCounters,
@@ -46,6 +48,7 @@ impl LeaseTable {
             ready_queues: ReadyQueues::default(),
             granted: BTreeMap::new(),
             stale: Changes::default(),
+            ended: Changes::default(),
             claimants: Claimants::new(Claimant::new(Time::ZERO, None, own, Window::default())),
             own: OwnSlots::default(),
             counts: LeaseCounters::default(),
@@ -91,6 +94,11 @@ impl LeaseTable {
     /// Returns the leases that may have changed since the last call; `None` if any may have.
     pub(super) fn take_stale(&mut self) -> Option<Vec<LeaseId>> {
         self.stale.take()
+    }
+
+    /// Returns the runs that have lost a lease since the last call; `None` if any may have.
+    pub(super) fn take_ended(&mut self) -> Option<Vec<RunId>> {
+        self.ended.take()
     }
 
     /// Removes a claimant. Its remaining leases are pending, and outlive it.
@@ -316,6 +324,7 @@ impl LeaseTable {
         let granted = self.granted.remove(&lease)?;
         self.version += 1;
         self.stale.insert(lease);
+        self.ended.insert(granted.run);
         if let Some(claimant) = self.claimants.get_mut(&claimant_id) {
             claimant.leases.remove(&lease);
             claimant.cores -= granted.cores;

@@ -17,6 +17,9 @@ use std::sync::Arc;
 
 use super::Effect;
 use super::claimant::Claimant;
+use super::deferrals::{Deferrals, Deferred, runs_of};
+use super::doubts::Doubts;
+use super::schedule::CHECKED_MAX;
 use super::task::Task;
 use crate::disclosure::Audience;
 use crate::limits;
@@ -26,6 +29,7 @@ use crate::sched::audit::{Answer, AuditResult, Ballot, Need, Volunteers, Work};
 use crate::sched::force::RunId;
 use crate::thunk::{Reduction, Thunk};
 use crate::time::{Span, Time};
+use crate::wire::admission::Cohort;
 use crate::wire::claim::LeaseId;
 use crate::wire::standing::Testimony;
 
@@ -72,16 +76,6 @@ pub(super) enum Triage {
     Discard,
 }
 
-/// A result that waits for the checks of earlier ones.
-pub(super) struct Deferred {
-    pub(super) ballot: Ballot,
-    pub(super) lease: LeaseId,
-    pub(super) since: Time,
-    checks: BTreeSet<RunId>,
-    /// Number of slots of its volunteer.
-    slots: u32,
-}
-
 /// The members that may run a task, and the results that volunteers have returned for it.
 #[derive(Default)]
 struct Case {
@@ -124,12 +118,10 @@ pub(super) struct Verifier {
     cases: BTreeMap<RunId, Case>,
     /// Runs that any volunteer may get, and some that it no longer may.
     unanswered: BTreeSet<RunId>,
-    /// Runs that a volunteer has left to others, with the time of that.
-    doubted: BTreeMap<RunId, Time>,
-    deferred: BTreeMap<RunId, Deferred>,
-    /// Volunteers that get no lease, because too many of their results are deferred. A liar that answers without computing would
-    /// otherwise take the whole queue while its first check runs.
-    ahead: BTreeSet<PeerId>,
+    /// Runs that have ballots, by the volunteers of those.
+    by_author: BTreeSet<(PeerId, RunId)>,
+    pub(super) doubts: Doubts,
+    deferred: Deferrals,
     /// Further disputes of volunteers that are on trial. One is heard if the trial excuses the volunteer.
     #[expect(clippy::vec_box, reason = "effects carry them in boxes")]
     postponed: BTreeMap<PeerId, Vec<Box<Dispute>>>,
@@ -161,12 +153,36 @@ impl Verifier {
 
     /// Returns the volunteers whose standing or allowance has changed since the last call; `None` if any may have.
     pub(super) fn take_changes(&mut self) -> Option<Vec<PeerId>> {
-        self.volunteers.changes.take()
+        let changes = self.volunteers.changes.take();
+        match &changes {
+            Some(peers) => {
+                let unproven = peers.iter().filter(|peer| !self.volunteers.is_proven(**peer));
+                unproven.for_each(|peer| self.deferred.wake_for_peer(*peer));
+            }
+            None => self.deferred.wake_all(),
+        }
+        changes
+    }
+
+    /// Notes that these runs have lost a lease, or that any may have.
+    pub(super) fn on_leases_ended(&mut self, runs: Option<Vec<RunId>>) {
+        let Some(runs) = runs else {
+            self.doubts.wake_all();
+            return self.deferred.wake_all();
+        };
+        for run in runs {
+            self.doubts.wake(run);
+            self.deferred.wake(run);
+        }
+    }
+
+    pub(super) fn has_deferred(&self) -> bool {
+        !self.deferred.is_empty()
     }
 
     /// Returns the number of cores that a volunteer's leases may have, while it is served.
     pub(super) fn allowance(&self, peer: PeerId) -> u32 {
-        if self.ahead.contains(&peer) { 0 } else { self.volunteers.allowance(peer) }
+        if self.deferred.is_ahead(peer) { 0 } else { self.volunteers.allowance(peer) }
     }
 
     pub(super) fn admits_newcomers(&self) -> bool {
@@ -200,7 +216,7 @@ impl Verifier {
     }
 
     fn is_unanswered(&self, run: RunId) -> bool {
-        self.is_public(run) && !self.has_ballots(run) && !self.deferred.contains_key(&run)
+        self.is_public(run) && !self.has_ballots(run) && !self.deferred.contains(run)
     }
 
     pub(super) fn audience(&self, run: RunId) -> Option<&Arc<Audience>> {
@@ -218,9 +234,13 @@ impl Verifier {
     /// Forgets a run that has ended or was stopped.
     pub(super) fn close(&mut self, run: RunId, has_program_failed: bool) {
         self.unanswered.remove(&run);
-        self.doubted.remove(&run);
-        self.deferred.remove(&run);
+        self.doubts.remove(run);
+        self.deferred.remove(run);
         let Some(case) = self.cases.remove(&run) else { return };
+        self.deferred.wake_for_check(run);
+        for ballot in &case.ballots {
+            self.by_author.remove(&(ballot.peer, run));
+        }
         self.volunteers.release(&case.ballots);
         if has_program_failed {
             // No trial follows, because the trusted member may only have had less memory or time.
@@ -245,23 +265,23 @@ impl Verifier {
         self.cases.get(&run).is_some_and(|case| !case.ballots.is_empty())
     }
 
-    pub(super) fn is_doubted(&self, run: RunId) -> bool {
-        self.doubted.contains_key(&run)
+    /// Returns true if such a result is from a volunteer of this ticket.
+    pub(super) fn has_ballot_of(&self, run: RunId, cohort: Cohort) -> bool {
+        self.cases.get(&run).is_some_and(|case| case.ballots.iter().any(|it| it.cohort == cohort))
     }
 
-    /// Returns the first doubted run from this one on, with the time of the doubt.
-    pub(super) fn next_doubted(&self, from: RunId) -> Option<(RunId, Time)> {
-        self.doubted.range(from..).next().map(|(run, since)| (*run, *since))
+    pub(super) fn is_doubted(&self, run: RunId) -> bool {
+        self.doubts.since(run).is_some()
     }
 
     /// Returns true if a claimant may get a run.
     pub(super) fn admits(&self, run: RunId, claimant: &Claimant) -> bool {
-        if self.deferred.contains_key(&run) {
+        if self.deferred.contains(run) {
             return false;
         }
         let Some(peer) = claimant.peer else { return true };
         // Otherwise two volunteers could each wait for the other's replica.
-        if self.ahead.contains(&peer) {
+        if self.deferred.is_ahead(peer) {
             return false;
         }
         let Some(case) = self.cases.get(&run) else { return claimant.cohort.is_none() };
@@ -286,7 +306,7 @@ impl Verifier {
         if self.volunteers.is_accused(ballot.peer) {
             case.drawn = None;
             // This machine runs it if no other one can.
-            self.doubted.entry(run).or_insert(now);
+            self.doubts.renew(run, now);
             return Triage::Discard;
         }
         // A replica is never deferred, or two volunteers could each wait for the other's.
@@ -296,10 +316,11 @@ impl Verifier {
 
         // The first checks of a tool decide for all its results, which would otherwise each need a trusted run.
         let missing = self.volunteers.missing_for(work);
-        let checks = self.checks_beside(run, |case| match missing {
-            0 => case.ballots.iter().any(|it| it.peer == ballot.peer),
-            _ => case.work.is_some_and(|it| it.is_like(work)),
-        });
+        let checks = match missing {
+            0 => self.checks_beside(run, runs_of(&self.by_author, ballot.peer), |_| true),
+            _ => self
+                .checks_beside(run, self.doubts.runs(), |it| it.is_some_and(|it| it.is_like(work))),
+        };
         if checks.len() < missing.max(1) as usize {
             return Triage::Weigh;
         }
@@ -314,19 +335,25 @@ impl Verifier {
         Triage::Defer
     }
 
-    /// Returns some of the open checks in the build of a run. It waits for those anyway, but not for those of others.
-    fn checks_beside(&self, run: RunId, is_wanted: impl Fn(&Case) -> bool) -> BTreeSet<RunId> {
+    /// Returns the open checks among some runs that are in the build of `run`. It waits for those anyway, but not for
+    /// those of others.
+    fn checks_beside(
+        &self,
+        run: RunId,
+        among: impl Iterator<Item = RunId>,
+        is_wanted: impl Fn(Option<Work>) -> bool,
+    ) -> BTreeSet<RunId> {
         let audience = self.cases.get(&run).map(|it| &it.audience);
         let is_check = |run: &RunId| {
             self.cases.get(run).is_some_and(|it| {
-                !it.ballots.is_empty() && is_wanted(it) && Some(&it.audience) == audience
+                !it.ballots.is_empty() && is_wanted(it.work) && Some(&it.audience) == audience
             })
         };
-        self.doubted.keys().copied().filter(is_check).collect()
+        among.filter(is_check).collect()
     }
 
     /// Returns the deferred results whose checks have ended, or whose volunteer has lost its trust. Forgets those whose
-    /// leases are gone.
+    /// leases are gone. The changes of leases and volunteers must have been passed on.
     pub(super) fn take_due(
         &mut self,
         has_lease: impl Fn(LeaseId) -> bool,
@@ -334,26 +361,20 @@ impl Verifier {
     ) -> Vec<Deferred> {
         let refuted = std::mem::take(&mut self.refuted).into_iter();
         effects.extend(refuted.map(|peer| Effect::Verify(Verification::Discredited(peer))));
-        let is_due = |_: &RunId, it: &mut Deferred| {
-            !has_lease(it.lease)
-                || !self.volunteers.is_proven(it.ballot.peer)
-                || !it.checks.iter().any(|check| self.cases.contains_key(check))
-        };
-        let due = Vec::from_iter(self.deferred.extract_if(.., is_due));
+        let is_open = |check| self.cases.contains_key(&check);
+        let may_wait =
+            |it: &Deferred| has_lease(it.lease) && self.volunteers.is_proven(it.ballot.peer);
+        let due = self.deferred.take_due(is_open, may_wait);
+        if cfg!(debug_assertions) && self.cases.len() <= CHECKED_MAX {
+            self.deferred.check_invariants(|it| {
+                may_wait(it) && it.checks.last().is_some_and(|it| is_open(*it))
+            });
+        }
         self.unanswered.extend(due.iter().map(|(run, _)| *run));
         for (run, _) in due.iter().filter(|(_, it)| !has_lease(it.lease)) {
             self.cases.entry(*run).and_modify(|it| it.drawn = None);
         }
-        let mut counts = BTreeMap::new();
-        let before = std::mem::take(&mut self.ahead);
-        for Deferred { ballot, slots, .. } in self.deferred.values() {
-            let count = counts.entry(ballot.peer).or_insert(0_u32);
-            *count += 1;
-            if *count >= slots.saturating_mul(limits::DEFERRED_PER_SLOT) {
-                self.ahead.insert(ballot.peer);
-            }
-        }
-        self.volunteers.changes.extend(before.symmetric_difference(&self.ahead).copied());
+        self.volunteers.changes.extend(self.deferred.recount());
         due.into_iter().map(|(_, it)| it).filter(|it| has_lease(it.lease)).collect()
     }
 
@@ -369,6 +390,7 @@ impl Verifier {
         let case = self.cases.entry(run).or_default();
         self.volunteers.cast(&ballot);
         case.ballots.push(ballot);
+        self.by_author.insert((ballot.peer, run));
         // The tool or the volunteer may have lost its trust while the result was deferred.
         let is_proven = self.volunteers.is_proven(ballot.peer);
         let need = match (case.acceptable(), case.drawn.take()) {
@@ -396,15 +418,16 @@ impl Verifier {
     /// Sets the members on which a thunk must run next.
     pub(super) fn require(&mut self, now: Time, run: RunId, need: Need) {
         self.cases.entry(run).or_default().need = need;
-        self.doubted.insert(run, now);
+        self.doubts.insert(run, now);
     }
 
     /// Compares the ballots of a task with the result of a trusted member.
     pub(super) fn compare(&mut self, task: &Task, trusted: &Reduction, effects: &mut Vec<Effect>) {
         let Some(case) = self.cases.get_mut(&task.run) else { return };
-        if let Some(Deferred { ballot, .. }) = self.deferred.remove(&task.run) {
+        if let Some(Deferred { ballot, .. }) = self.deferred.remove(task.run) {
             self.volunteers.cast(&ballot);
             case.ballots.push(ballot);
+            self.by_author.insert((ballot.peer, task.run));
         }
         let Some(work) = case.work.filter(|_| !case.ballots.is_empty()) else { return };
         let expected = Answer::of(trusted);
@@ -463,7 +486,7 @@ impl Verifier {
         for (run, case) in &mut self.cases {
             if case.work.take_if(|work| self.volunteers.is_closed(*work)).is_some() {
                 varying.push(*run);
-                self.doubted.entry(*run).or_insert(now);
+                self.doubts.renew(*run, now);
             }
         }
         varying
@@ -473,12 +496,15 @@ impl Verifier {
     pub(super) fn check_invariants(&self, is_unfinished: impl Fn(&RunId) -> bool) {
         let ballots = self.cases.values().map(|case| case.ballots.len());
         debug_assert_eq!(ballots.sum::<usize>(), self.volunteers.waiting());
-        debug_assert!(self.doubted.keys().all(|run| self.cases.contains_key(run)));
+        let authors =
+            self.cases.iter().flat_map(|(run, case)| case.ballots.iter().map(|it| (it.peer, *run)));
+        debug_assert_eq!(self.by_author, authors.collect());
+        debug_assert!(self.doubts.runs().all(|run| self.cases.contains_key(&run)));
         debug_assert!(self.cases.keys().all(is_unfinished));
         let mut unanswered = self.cases.keys().filter(|run| self.is_unanswered(**run));
         debug_assert!(unanswered.all(|run| self.unanswered.contains(run)));
         debug_assert!(self.unanswered.iter().all(|run| self.cases.contains_key(run)));
-        let has_no_ballot = |run| self.cases.get(run).is_some_and(|it| it.ballots.is_empty());
-        debug_assert!(self.deferred.keys().all(has_no_ballot));
+        let has_no_ballot = |run| self.cases.get(&run).is_some_and(|it| it.ballots.is_empty());
+        debug_assert!(self.deferred.iter().all(|(run, _)| has_no_ballot(run)));
     }
 }
