@@ -63,6 +63,10 @@ pub const REOPEN_WAIT: Span = Span::from_s(15);
 /// other within milliseconds, and a new claim costs a gossip message.
 pub const CLAIM_LINGER: Span = Span::from_s(3);
 
+/// Maximum time for which an idle worker stays with one requester, before it tries the unchanged offer of another again
+/// that it has claimed in vain.
+pub const CLAIM_RETRY_MAX: Span = Span::from_s(10 * 60);
+
 /// Maximum random delay before a worker claims after an offer, so that workers do not claim all at
 /// once.
 pub const CLAIM_SPREAD: Span = Span::from_ms(20);

@@ -39,7 +39,7 @@ use crate::workload::{JobId, TaskId};
 pub(super) enum MeshEvent {
     JobArrived(JobId),
     Timer(HostId, u32),
-    OfferReceived(HostId, PeerId, Rc<Offer>),
+    OfferReceived(HostId, PeerId, Rc<[Offer]>),
     /// The next message of a stream reaches this end.
     MessageReceived(u32, StreamEnd),
     InputsFetched(HostId, u32, claim::JobKey, Fetched),
@@ -269,9 +269,10 @@ impl<'a> MeshSim<'a> {
                     self.drive(host, SimMember::on_timer);
                 }
             }
-            MeshEvent::OfferReceived(to, from, offer) => {
-                let input = claim::Input::Offer(from, (*offer).clone());
-                self.drive(to, |member, now, actions| member.claim(now, input, actions));
+            MeshEvent::OfferReceived(to, from, offers) => {
+                self.drive(to, |member, now, actions| {
+                    member.receive_offers(now, from, &offers, actions)
+                });
             }
             MeshEvent::MessageReceived(index, end) => self.on_message(index, end),
             MeshEvent::InputsFetched(host, incarnation, job, fetched) => {

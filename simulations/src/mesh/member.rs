@@ -218,6 +218,18 @@ impl SimMember {
         self.handle(now, member::Input::Claim(input), actions);
     }
 
+    pub(super) fn receive_offers(
+        &mut self,
+        now: Time,
+        from: PeerId,
+        offers: &[Offer],
+        actions: &mut Vec<Action>,
+    ) {
+        offers
+            .iter()
+            .for_each(|offer| self.claim(now, claim::Input::Offer(from, offer.clone()), actions));
+    }
+
     pub(super) fn on_timer(&mut self, now: Time, actions: &mut Vec<Action>) {
         let mut effects = Vec::new();
         self.machine.handle_timeout(now, &mut effects);

@@ -25,7 +25,8 @@
 //!
 //! Volunteers receive offers of their own. If workers keep offers until they are withdrawn, an offer
 //! with the classes of the previous one is news only to hosts that have started since. It counts as
-//! messages to all hosts, and only those receive it.
+//! messages to all hosts, and only those receive it. With several requesters, an offer that has grown
+//! reaches all hosts, behind the previous one with which they compare it.
 //!
 //! [`Offerer`]: mesh_protocol::sched::offer::Offerer
 //! [`Claims`]: mesh_protocol::sched::claim::Claims
@@ -34,10 +35,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use mesh_protocol::limits;
-use mesh_protocol::sched::claim;
-use mesh_protocol::sched::offer::OfferDelays;
+use mesh_protocol::sched::offer::{OfferDelays, has_grown};
 use mesh_protocol::time::Span;
-use mesh_protocol::wire::offer::{Offer, ResourceClass};
+use mesh_protocol::wire::offer::Offer;
 
 use super::event_loop::{MeshEvent, MeshSim};
 use super::member::peer;
@@ -82,8 +82,8 @@ impl ClaimProtocol {
     }
 }
 
-/// Classes of a requester's last offer, and the hosts that have started since.
-type LastOffer = (Vec<ResourceClass>, BTreeSet<HostId>);
+/// A requester's last offer, and the hosts that have started since.
+type LastOffer = (Offer, BTreeSet<HostId>);
 
 /// Recipients of offers. Pairs have the trusted members first, and the volunteers second.
 #[derive(Default)]
@@ -115,24 +115,16 @@ impl Offers {
         }
     }
 
-    /// Records an offer. Returns the hosts that lack it, if it repeats the previous one.
-    fn repetition(
-        &mut self,
-        from: HostId,
-        offer: &Offer,
-        is_public: bool,
-    ) -> Option<BTreeSet<HostId>> {
-        let classes = Vec::from_iter(offer.ready.keys().copied());
-        let previous = self.last[usize::from(is_public)].insert(from, (classes, BTreeSet::new()));
-        let is_same = |classes: &[ResourceClass]| {
-            !classes.is_empty() && classes.iter().eq(offer.ready.keys())
-        };
-        previous.filter(|(classes, _)| is_same(classes)).map(|(_, started)| started)
+    /// Records an offer. Returns the previous one, if that has the same classes.
+    fn repetition(&mut self, from: HostId, offer: &Offer, is_public: bool) -> Option<LastOffer> {
+        let previous =
+            self.last[usize::from(is_public)].insert(from, (offer.clone(), BTreeSet::new()));
+        previous.filter(|(it, _)| !it.is_withdrawal() && it.ready.keys().eq(offer.ready.keys()))
     }
 }
 
 impl MeshWorld<'_> {
-    fn deliver_offer(&mut self, to: HostId, from: HostId, offer: &Rc<Offer>, delay: SimDuration) {
+    fn deliver_offer(&mut self, to: HostId, from: HostId, offer: &Rc<[Offer]>, delay: SimDuration) {
         if self.members[to.index()].is_some() {
             let at = self.queue.now() + delay;
             self.queue.schedule(at, MeshEvent::OfferReceived(to, peer(from), Rc::clone(offer)));
@@ -150,10 +142,17 @@ impl MeshSim<'_> {
         let host_at = |at: usize| hosts[at + usize::from(at >= sender)];
         let mut rng = RandomStream::new(self.world.setup.seed, Purpose::Gossip, self.offers.count);
         self.offers.count += 1;
-        let started = self
+        let repeated = self
             .offers
             .repetition(from, &offer, is_public)
             .filter(|_| self.simulation.keeps_offers);
+        let has_rivals = self.world.homes.len() > 1;
+        let (previous, started) = match repeated {
+            Some((previous, _)) if has_rivals && has_grown(&previous, &offer) => {
+                (Some(previous), None)
+            }
+            repeated => (None, repeated.map(|(_, started)| started)),
+        };
         let positions: Vec<usize> = match (self.policies.claims, started) {
             (ClaimProtocol::Probing(probes), _) => {
                 let thunks: usize = offer.ready.values().map(|count| *count as usize).sum();
@@ -167,8 +166,11 @@ impl MeshSim<'_> {
             }
             (_, None) => (0..others).collect(),
         };
-        let (offer, latency, all) =
-            (Rc::new(offer), self.world.setup.platform.control_latency, others as u64);
+        let (offer, latency, all) = (
+            Rc::from_iter(previous.into_iter().chain([offer])),
+            self.world.setup.platform.control_latency,
+            others as u64,
+        );
         let (messages, sent) = match self.policies.claims {
             ClaimProtocol::Pull => {
                 let hops_max =
@@ -210,14 +212,13 @@ impl MeshSim<'_> {
     fn deliver_instantly(
         &mut self,
         from: HostId,
-        offer: &Offer,
+        offers: &[Offer],
         others: impl Iterator<Item = HostId>,
     ) {
         let mut decided = Vec::new();
         for to in others {
-            let input = claim::Input::Offer(peer(from), offer.clone());
             let actions = self.world.handle(to, |member, now, actions| {
-                member.claim(now, input, actions);
+                member.receive_offers(now, peer(from), offers, actions);
                 // Claims are due immediately.
                 member.on_timer(now, actions);
             });

@@ -290,6 +290,10 @@ impl Claims {
             // arrive.
             if stream.leaving.is_none() {
                 stream.leaving = Some(now);
+                let (peer, dry_since) = (stream.peer, stream.dry_since);
+                if let Some(since) = dry_since.filter(|_| self.free_slots() > 0) {
+                    self.offer_table.record_in_vain(now, peer, since);
+                }
                 return;
             }
             self.streams.remove(&id);
@@ -336,6 +340,7 @@ impl Claims {
         let job = JobKey { stream: id, lease: lease.lease };
         let Some(stream) = self.streams.get_mut(&id) else { return };
         (stream.dry_since, stream.leaving) = (None, None);
+        self.offer_table.record_lease(stream.peer);
         if self.jobs.contains_key(&job) || self.adopt(now, job, lease.thunk, effects) {
             return;
         }

@@ -84,9 +84,13 @@ impl Bench {
     }
 
     fn offer(&mut self, from: u8) -> &mut Self {
+        self.offer_of(from, 100)
+    }
+
+    fn offer_of(&mut self, from: u8, thunks: u32) -> &mut Self {
         let class = ResourceClass::for_platform(Platform::X86_64Linux);
         self.offers += 1;
-        let ready = BTreeMap::from([(class, 100)]);
+        let ready = BTreeMap::from([(class, thunks)]);
         let offer = Offer { number: self.offers, ready, trees: BTreeSet::new() };
         self.handle(Input::Offer(peer(from), offer))
     }
@@ -388,6 +392,52 @@ fn an_idle_claim_stays_while_only_its_requester_offers_work() {
     let mut bench = waiting_in_vain(10);
     bench.offer(2).offer(1).pass(limits::HEARTBEAT + limits::CLAIM_SPREAD);
     assert!(bench.take().contains(&Effect::Close(StreamId(0))), "another requester waits");
+}
+
+/// Lets requesters repeat their offers of some thunks, and answer each claim without a lease. Returns the claims.
+fn claims_in_vain(bench: &mut Bench, offers: &[(u8, u32)], seconds: u64) -> Vec<PeerId> {
+    let mut claimed = Vec::new();
+    for _ in 0..seconds {
+        for (from, thunks) in offers {
+            bench.offer_of(*from, *thunks);
+        }
+        claimed.extend(bench.pass(Span::from_s(1)).opened().into_iter().map(|(_, peer)| peer));
+        for stream in Vec::from_iter(bench.claims.streams.keys().copied()) {
+            bench.receive(stream.0, FromRequester::Dry);
+        }
+    }
+    claimed
+}
+
+#[test]
+fn offers_that_are_claimed_in_vain_keep_no_worker_from_a_requester_with_less_right_to_it() {
+    let mut bench = Bench::new(1);
+    bench.claims.offer_table.serve(peer(3), Span::from_s(3600));
+    let claimed = claims_in_vain(&mut bench, &[(1, 1), (2, 1), (3, 100)], 18);
+    assert_eq!(claimed.iter().position(|it| *it == peer(3)), Some(2), "{claimed:?}");
+}
+
+#[test]
+fn offers_that_are_claimed_in_vain_are_tried_ever_more_rarely_until_they_grow() {
+    let (mut bench, offers) = (Bench::new(1), [(1, 1), (2, 2), (3, 3)]);
+    let in_an_hour = claims_in_vain(&mut bench, &offers, 3600).len();
+    assert!(in_an_hour <= 40, "{in_an_hour}");
+    let seconds = limits::CLAIM_RETRY_MAX.us() / 1_000_000 + 30;
+    let claimed = BTreeSet::from_iter(claims_in_vain(&mut bench, &offers, seconds));
+    assert!(claimed.len() >= 2, "the others are tried in the end: {claimed:?}");
+
+    for grown in [1, 2, 3] {
+        let offers = offers.map(|(from, thunks)| (from, if from <= grown { 4 } else { thunks }));
+        let was_attached = bench.claims.streams.values().any(|it| it.peer == peer(grown));
+        let claimed = claims_in_vain(&mut bench, &offers, 12);
+        assert!(was_attached || claimed.contains(&peer(grown)), "{grown}: {claimed:?}");
+    }
+}
+
+#[test]
+fn a_worker_with_a_claim_for_each_offer_keeps_them_all() {
+    let claimed = claims_in_vain(&mut Bench::new(2), &[(1, 1), (2, 1)], 60);
+    assert_eq!(claimed.len(), 2, "{claimed:?}");
 }
 
 #[test]

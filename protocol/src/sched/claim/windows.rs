@@ -120,20 +120,19 @@ impl Claims {
         slots.saturating_mul(own).div_ceil(own + others.sum::<u32>()).max(1)
     }
 
-    /// Keeps a stream without work open while only its requester offers any. This machine would claim again at
-    /// once, also for work that it cannot get yet: runs that wait for their workers, or copies beyond the budget.
+    /// Keeps a stream without work open while its requester offers some, and no other offer is worth a try. Offers also
+    /// name work that this machine cannot get yet, such as runs that wait for their workers.
     pub(super) fn follow_offers(&mut self, now: Time) {
         // A driver that places all runs sees only the first new volunteers, so these have to make way for the others.
         let is_directed = self.simulation.is_some_and(|it| it.is_directed);
         if is_directed || self.streams.values().all(Stream::is_active) {
             return;
         }
-        let only = self.offer_table.only_offer(now, &self.me).filter(|_| self.free_slots() > 0);
+        let (attached, has_slots) = (self.attached(), self.free_slots() > 0);
         for stream in self.streams.values_mut() {
-            stream.offered_until = match only {
-                Some((peer, expires)) if peer == stream.peer => expires,
-                _ => stream.offered_until.min(now),
-            };
+            let until = self.offer_table.worth_waiting_until(now, &self.me, stream.peer, &attached);
+            stream.offered_until =
+                if has_slots && until > now { until } else { stream.offered_until.min(now) };
         }
     }
 

@@ -13,6 +13,7 @@
 //!          |                                   '-------------------------------------------|
 //!          '---------------------------- no work is left: an empty offer -----------------'
 //!  worker:   unknown --offer--> listed --refused, unreachable--> backing off --> listed
+//!                                 |--claimed in vain--> tried last --growth, a lease--> listed
 //!                                 '--empty offer, not repeated in time--> forgotten
 //! ```
 
@@ -149,6 +150,16 @@ impl Offerer {
     }
 }
 
+/// Returns true if an offer has a class that the previous one lacks, or a count that has reached another power of four.
+/// A worker that has claimed it in vain then tries again at once.
+pub fn has_grown(previous: &Offer, offer: &Offer) -> bool {
+    let level = |count: &u32| count.checked_ilog(4);
+    offer
+        .ready
+        .iter()
+        .any(|(class, count)| level(count) > previous.ready.get(class).and_then(level))
+}
+
 /// Returns true if the difference is worth a message. Numbers are compared by their order of
 /// magnitude.
 fn differs(published: &Offer, wanted: &Offer) -> bool {
@@ -176,9 +187,24 @@ pub struct OfferTable {
 struct Listed {
     offer: Offer,
     expires: Time,
+    in_vain: Option<InVain>,
+}
+
+/// Time for which claims of an offer have got nothing. Its thunks may wait for other workers.
+#[derive(Clone, Copy, Debug)]
+struct InVain {
+    since: Time,
+    until: Time,
 }
 
 impl Listed {
+    /// Returns the time from which the offer is worth leaving another requester for.
+    fn next_try(&self) -> Time {
+        self.in_vain.map_or(Time::ZERO, |InVain { since, until }| {
+            until + (until - since).saturating_mul(2).min(limits::CLAIM_RETRY_MAX)
+        })
+    }
+
     fn has_work(&self, now: Time, machine: &Capabilities) -> bool {
         self.expires > now && self.offer.ready.keys().any(|class| class.may_fit(machine))
     }
@@ -210,7 +236,8 @@ impl OfferTable {
         } else {
             limits::OFFER_LIFE
         };
-        self.offers.insert(peer, Listed { offer, expires: now + life });
+        let in_vain = known.filter(|it| !has_grown(&it.offer, &offer)).and_then(|it| it.in_vain);
+        self.offers.insert(peer, Listed { offer, expires: now + life, in_vain });
         true
     }
 
@@ -225,7 +252,7 @@ impl OfferTable {
     }
 
     /// Returns the requester to serve next: among those that got the least core time, the one whose
-    /// trees this machine has.
+    /// trees this machine has. Offers that were claimed in vain come last, in turns.
     pub fn choose(
         &self,
         now: Time,
@@ -241,6 +268,8 @@ impl OfferTable {
                 able.push((peer, listed, self.served.get(peer).copied().unwrap_or_default()));
             }
         }
+        let first_try = able.iter().map(|(_, listed, _)| listed.next_try()).min()?;
+        able.retain(|(_, listed, _)| listed.next_try() == first_try);
         let least = able.iter().map(|(_, _, served)| *served).min()?;
         able.retain(|(_, _, served)| *served <= least + limits::FAIR_SHARE);
         let held = |offer: &Offer| match offer.trees.len() {
@@ -253,11 +282,36 @@ impl OfferTable {
         ranked.max().map(|(_, _, _, peer)| peer)
     }
 
-    /// Returns the requester with work for this machine and the end of its offer, if there is exactly one.
-    pub(crate) fn only_offer(&self, now: Time, machine: &Capabilities) -> Option<(PeerId, Time)> {
-        let mut offers = self.offers.iter().filter(|(_, listed)| listed.has_work(now, machine));
-        let (peer, listed) = offers.next()?;
-        offers.next().is_none().then_some((*peer, listed.expires))
+    /// Returns the time until which a worker without leases waits for a requester: while that offers work, and until
+    /// the offer of one that is not attached is worth a try.
+    pub(crate) fn worth_waiting_until(
+        &self,
+        now: Time,
+        machine: &Capabilities,
+        peer: PeerId,
+        attached: &BTreeSet<PeerId>,
+    ) -> Time {
+        let Some(own) = self.offers.get(&peer).filter(|it| it.has_work(now, machine)) else {
+            return Time::ZERO;
+        };
+        let others = self
+            .offers
+            .iter()
+            .filter(|(peer, it)| !attached.contains(peer) && it.has_work(now, machine));
+        others.map(|(_, listed)| listed.next_try()).fold(own.expires, Time::min)
+    }
+
+    /// Records that a requester has had no lease for this machine since a time, whatever it offers.
+    pub(crate) fn record_in_vain(&mut self, now: Time, peer: PeerId, since: Time) {
+        if let Some(listed) = self.offers.get_mut(&peer) {
+            let since = listed.in_vain.map_or(since, |it| it.since);
+            listed.in_vain = Some(InVain { since, until: now });
+        }
+    }
+
+    /// Records that a requester has sent a lease.
+    pub(crate) fn record_lease(&mut self, peer: PeerId) {
+        self.offers.entry(peer).and_modify(|listed| listed.in_vain = None);
     }
 
     /// Returns the trees in a requester's offer that this machine has.
@@ -275,6 +329,7 @@ impl OfferTable {
     pub fn record_refusal(&mut self, now: Time, peer: PeerId, wait: Span) {
         let until = now + wait.clamp(limits::BACKOFF_MIN, limits::BACKOFF_MAX);
         self.back_off(peer, until);
+        self.record_in_vain(until, peer, until);
     }
 
     /// Records that a requester could not be reached, or vanished.
