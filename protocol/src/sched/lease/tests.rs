@@ -5,6 +5,7 @@ mod confirmation;
 mod custody;
 mod deferrals;
 mod progress;
+mod refusals;
 mod sessions;
 mod speeds;
 mod stages;
@@ -577,48 +578,6 @@ fn a_worker_that_fails_fast_backs_off_and_is_probed_with_one_thunk() {
     let (probe, name) = bench.one();
     bench.receipt(1, probe, Ok(reduced(name)));
     assert_eq!(bench.granted_leases().len(), 3, "trusted again");
-}
-
-#[test]
-fn a_full_requester_refuses_further_claims_for_the_longest_backoff() {
-    let mut bench = Bench::new();
-    let further = limits::CLAIMANTS as u64 + 1;
-    for number in 1..=further {
-        let open =
-            Open { capabilities: MACHINE, window: Window::default(), holds: BTreeSet::new() };
-        let mut key = [0; 32];
-        key[..8].copy_from_slice(&number.to_be_bytes());
-        let input = Input::Opened(StreamId(number), PeerId(key), open);
-        bench.leases.handle(bench.now, input, &mut bench.effects);
-    }
-    let refusal = FromRequester::Refuse((limits::BACKOFF_MAX.us() / 1000) as u32);
-    let stream = StreamId(further);
-    assert_eq!(bench.effects, [Effect::Send(stream, refusal), Effect::Close(stream)]);
-}
-
-#[test]
-fn a_claim_during_backoff_is_refused_with_the_remaining_time() {
-    let mut bench = Bench::new();
-    bench.open(1, 4, 0).ready("a");
-    bench.send(Input::Closed(StreamId(1)));
-    bench.effects.clear();
-    bench.leases.handle(
-        bench.now,
-        Input::Opened(
-            StreamId(2),
-            peer(1),
-            Open {
-                capabilities: MACHINE,
-                window: Window { slots: 4, prefetch: 0 },
-                holds: BTreeSet::new(),
-            },
-        ),
-        &mut bench.effects,
-    );
-    assert_eq!(
-        bench.effects,
-        [Effect::Send(StreamId(2), FromRequester::Refuse(1000)), Effect::Close(StreamId(2)),]
-    );
 }
 
 #[test]
