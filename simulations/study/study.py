@@ -213,11 +213,11 @@ def conclusions() -> str:
         f"Without second copies, the time of the bag changes by {stragglers['bag']} if one run in a hundred is slow, "
         f"and that of FFmpeg by {stragglers['FFmpeg']} if one in twenty is.",
         f"The default's second copies lose to LATE on {listed(losses(late))}.",
-        f"New volunteers instead of trusted hosts cost {cost_of_volunteers(600, {})[1]} on a bag of 600 tasks, "
-        f"and {cost_of_volunteers(15_000, {})[1]} on one of 15,000.",
+        f"Thirty new volunteers instead of trusted hosts cost {cost_of_volunteers(600, {})[1]} on a bag of 600 "
+        f"tasks, and {cost_of_volunteers(15_000, {})[1]} on one of 15,000.",
         f"From 128 to 1,000 slots, FFmpeg shows these differences in time: {listed(growth)}.",
-        f"Five laptops that build one project find {Interval.of(none).text('%')} of each other's results without "
-        f"copies. Three keepers add {Interval.of(three - none).text('points')}.",
+        f"Five laptops that build a project of 1,000 steps for two weeks find {Interval.of(none).text('%')} of each "
+        f"other's results without copies. Three keepers add {Interval.of(three - none).text('points')}.",
     ]
     return "\n".join(f"- {it}" for it in lines)
 
