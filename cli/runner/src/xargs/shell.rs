@@ -32,6 +32,9 @@ const OPTIONS: &[(&str, &str)] = &[
     ("wait", "fnp"),
 ];
 
+/// Beginnings of the paths for which bash opens a socket.
+const SOCKETS: [&str; 2] = ["/dev/tcp/", "/dev/udp/"];
+
 /// Words after which a command begins.
 const PREFIXES: &str = "! { command do elif else if then until while";
 
@@ -53,8 +56,14 @@ pub(super) enum Shell {
 impl Shell {
     /// Returns the shell for a text.
     pub(super) fn of(text: &[u8], surroundings: &Surroundings) -> Self {
-        let mut scanner =
-            Scanner { rest: text, surroundings, needs_bash: false, has_pattern: false };
+        let names_socket = SOCKETS.iter().any(|it| contains(text, it));
+        let mut scanner = Scanner {
+            rest: text,
+            surroundings,
+            names_socket,
+            needs_bash: false,
+            has_pattern: false,
+        };
         scanner.commands(None, 0);
         let is_in_name = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-:.".contains(byte);
         let mut names = text.split(|byte| !is_in_name(byte));
@@ -130,6 +139,8 @@ fn name_length(text: &[u8]) -> usize {
 struct Scanner<'a> {
     rest: &'a [u8],
     surroundings: &'a Surroundings,
+    /// The whole text names a socket, which a variable may carry to a redirection.
+    names_socket: bool,
     needs_bash: bool,
     /// It has a pattern of file names.
     has_pattern: bool,
@@ -170,7 +181,7 @@ impl Scanner<'_> {
                 b' ' | b'\t' => words.push(std::mem::take(&mut word)),
                 b'<' | b'>' => {
                     words.push(std::mem::take(&mut word));
-                    self.needs_bash |= is_socket(self.rest);
+                    self.needs_bash |= self.names_socket && may_be_socket(self.rest);
                     if let Some(target) = self.rest.strip_prefix(b"&") {
                         // `>& log` names a file instead of a descriptor.
                         let first = target.iter().find(|it| !b" \t\"'".contains(it));
@@ -293,11 +304,11 @@ fn inert(byte: u8) -> u8 {
     if b"{},*?[~".contains(&byte) { INERT } else { byte }
 }
 
-/// Returns true if the text after `<` or `>` names a socket that bash opens. Quotes do not prevent that.
-fn is_socket(text: &[u8]) -> bool {
+/// Returns true if the text after `<` or `>` is a socket or an expansion. Quotes do not keep bash from opening a socket.
+fn may_be_socket(text: &[u8]) -> bool {
     let target = text.trim_ascii_start().iter().filter(|byte| !b"\"'\\".contains(byte));
-    let start = Vec::from_iter(target.take("/dev/tcp/".len()).copied());
-    start == b"/dev/tcp/" || start == b"/dev/udp/"
+    let start = Vec::from_iter(target.take(SOCKETS[0].len()).copied());
+    matches!(start[..], [b'$' | b'`', ..]) || SOCKETS.iter().any(|it| start == it.as_bytes())
 }
 
 /// Returns true if the text after an opening parenthesis is `(FORMULA))`, and not a subshell within a subshell.
@@ -396,6 +407,8 @@ mod tests {
             "ls ~+ ",
             "ls ~-/x",
             "exec 3<>/dev/tcp/$h/80",
+            "for t in /dev/tcp/a/1 /dev/tcp/b/1; do echo > $t; done",
+            "t='/dev/udp/a/1'; echo >\"$t\"",
             "a > \"/dev/udp/$h/53\"",
         ] {
             assert_eq!(shell(text), Shell::Bash, "{text}");
@@ -417,6 +430,7 @@ mod tests {
             "{ a; b; } # &> x",
             "f() { a; }; f",
             "cat '~+' \"~-\" \\~+ ~/x",
+            "echo > $t",
             "cat '/dev/tcp/a/1' /dev/udp/a/1 > '/dev/null'",
         ] {
             assert_eq!(shell(text), Shell::Posix, "{text}");
