@@ -399,6 +399,7 @@ impl Worker {
         let some: BTreeSet<LeaseId> = (0..random.below(50)).map(LeaseId).collect();
         let message = match random.below(6) {
             0 => FromRequester::Alive,
+            1 if random.permille(500) => FromRequester::Crowded(any_number(random)),
             1 => FromRequester::Dry,
             2 if random.permille(200) => FromRequester::Refuse(any_number(random)),
             3 => FromRequester::Cancel(some),

@@ -344,3 +344,22 @@ fn limits_of_real_nodes_are_named() {
     );
     assert!(error(&["platform.hosts.1.role=volunteer"]).contains("no trusted host"));
 }
+
+#[test]
+fn several_users_on_hosts_with_churn_cost_events_in_proportion_to_the_hosts() {
+    let [few, many] = [150, 600].map(|hosts| {
+        let span = |mean| format!("{{ distribution = 'exponential', mean = '{mean}' }}");
+        let (up, down) = (span("8 h"), span("2 h"));
+        run(&[
+            &format!("platform.hosts.1.count={hosts}"),
+            &format!("platform.hosts.1.churn={{ up = {up}, down = {down}, steady = true }}"),
+            &format!("workload.tasks={}", hosts / 2),
+            "platform.hosts.0.count=5",
+            "workload.work={ distribution = 'lognormal', mean = 300, cv = 0.3 }",
+            "workload.arrivals={ count = 5, every = 300, users = 5 }",
+        ])
+        .summary
+        .events
+    });
+    assert!(many < 4 * few, "{few} {many}");
+}

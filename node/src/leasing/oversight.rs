@@ -397,6 +397,7 @@ impl Overseer {
     /// Publishes the offer for volunteers, if it has changed or is due.
     pub(super) fn publish_offer(&mut self, now: Time, leases: &Leases, streams: &ClaimStreams) {
         let ready = leases.public_thunks();
+        self.offerer.set_workers(leases.workers());
         let mut offers = Vec::new();
         self.offerer.handle(now, offer::Input::UnleasedThunks(ready, BTreeSet::new()), &mut offers);
         for offer::Effect::Publish(offer) in offers {

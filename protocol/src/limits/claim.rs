@@ -63,8 +63,16 @@ pub const REOPEN_WAIT: Span = Span::from_s(15);
 /// other within milliseconds, and a new claim costs a gossip message.
 pub const CLAIM_LINGER: Span = Span::from_s(3);
 
+/// Number of claimants beyond which a requester has a *crowd*. Its offers then cost the mesh more than a short delay
+/// does: each reaches all members, and every idle one would claim.
+pub const CROWD: u32 = 64;
+
+/// Time in which the number of idle workers doubles that leave a crowd for the offer of another requester. An offer that
+/// has been served is withdrawn by then.
+pub const CROWD_WAVE: Span = Span::from_s(2);
+
 /// Maximum time for which an idle worker stays with one requester, before it tries the unchanged offer of another again
-/// that it has claimed in vain.
+/// that it has claimed in vain. It also bounds the stay in a crowd, and the wait after a refusal.
 pub const CLAIM_RETRY_MAX: Span = Span::from_s(10 * 60);
 
 /// Maximum random delay before a worker claims after an offer, so that workers do not claim all at

@@ -18,7 +18,8 @@
 //!
 //! Release 0.1.0 does not know [`Terms`] and [`FromWorker::Kept`]. A requester sends the first only
 //! to a worker that lists [`keeper_mark`] among its trees, and a worker the second only in reply.
-//! The same holds for release 0.2.0, [`FromRequester::Report`], [`progress_mark`] and [`Progress`].
+//! The same holds for release 0.2.0, [`progress_mark`], [`FromRequester::Report`], [`FromRequester::Crowded`] and
+//! [`Progress`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -84,7 +85,8 @@ impl ThunkHint {
     }
 }
 
-/// Returns the name with which a worker shows, in [`Open::holds`], that it accepts [`FromRequester::Report`].
+/// Returns the name with which a worker shows, in [`Open::holds`], that it accepts [`FromRequester::Report`] and
+/// [`FromRequester::Crowded`].
 pub fn progress_mark() -> ValueName {
     ValueName::of(b"mesh claim: this worker reports progress")
 }
@@ -241,6 +243,8 @@ pub enum FromRequester {
         /// True if long jobs should continue when the stream breaks, and the requester adopts such jobs.
         resumes: bool,
     },
+    /// Like [`Self::Dry`], from a requester with this many claimants, which are a [crowd](limits::CROWD).
+    Crowded(u32),
 }
 
 /// A thunk to run.
@@ -305,7 +309,9 @@ impl Message for FromRequester {
                 let counts = places.values().map(|names| names.len().max(1));
                 counts.sum::<usize>() <= limits::TERMS_PLACES
             }
-            Self::Alive | Self::Dry | Self::Refuse(_) | Self::Report { .. } => true,
+            Self::Alive | Self::Dry | Self::Refuse(_) | Self::Report { .. } | Self::Crowded(_) => {
+                true
+            }
         };
         codec::require(are_kept, BROKEN)
     }

@@ -43,6 +43,16 @@ pub struct ResourceClass {
 }
 
 impl ResourceClass {
+    /// Stands for thunks that wait for their lost workers, and are no work for others. It fits no machine, so that
+    /// earlier releases, which keep no orphans, ignore it.
+    pub const AWAITED: Self = Self {
+        platform: Platform::X86_64Linux,
+        cores: u16::MAX,
+        memory_mib_log2: Some(63),
+        isolation: Isolation::Bare,
+        devices: DeviceCounts::NONE,
+    };
+
     /// Returns the class of a thunk with the default limits.
     pub fn for_platform(platform: Platform) -> Self {
         Self::of(&thunk::Limits::for_platform(platform))

@@ -136,6 +136,7 @@ pub(super) fn from_requesters() -> impl Strategy<Value = FromRequester> {
         Just(FromRequester::Alive),
         Just(FromRequester::Dry),
         any::<u32>().prop_map(FromRequester::Refuse),
+        any::<u32>().prop_map(FromRequester::Crowded),
         any::<(u64, Option<u64>, [u8; 32])>().prop_flat_map(|(lease, keep_above, peer)| {
             btree_set(values(), 0..4).prop_map(move |names| {
                 let (lease, places) = (LeaseId(lease), [(PeerId(peer), names)].into());

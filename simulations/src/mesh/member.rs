@@ -252,6 +252,8 @@ impl SimMember {
         if let Some(leases) = self.leases().filter(|_| self.public_offerer.is_some()) {
             // This input also publishes an offer that is due.
             let input = offer::Input::UnleasedThunks(leases.public_thunks(), BTreeSet::new());
+            let workers = leases.workers();
+            self.public_offerer.iter_mut().for_each(|offerer| offerer.set_workers(workers));
             self.offer_to_volunteers(now, input, actions);
         }
     }

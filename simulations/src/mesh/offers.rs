@@ -37,7 +37,7 @@ use std::rc::Rc;
 use mesh_protocol::limits;
 use mesh_protocol::sched::offer::{OfferDelays, has_grown};
 use mesh_protocol::time::Span;
-use mesh_protocol::wire::offer::Offer;
+use mesh_protocol::wire::offer::{Offer, ResourceClass};
 
 use super::event_loop::{MeshEvent, MeshSim};
 use super::member::peer;
@@ -119,7 +119,7 @@ impl Offers {
     fn repetition(&mut self, from: HostId, offer: &Offer, is_public: bool) -> Option<LastOffer> {
         let previous =
             self.last[usize::from(is_public)].insert(from, (offer.clone(), BTreeSet::new()));
-        previous.filter(|(it, _)| !it.is_withdrawal() && it.ready.keys().eq(offer.ready.keys()))
+        previous.filter(|(it, _)| it.ready.keys().eq(offer.ready.keys()))
     }
 }
 
@@ -134,7 +134,11 @@ impl MeshWorld<'_> {
 
 impl MeshSim<'_> {
     /// Sends an offer to the hosts that the protocol selects: volunteers if it is public.
-    pub(super) fn publish(&mut self, from: HostId, offer: Offer, is_public: bool) {
+    pub(super) fn publish(&mut self, from: HostId, mut offer: Offer, is_public: bool) {
+        if self.simulation.keeps_offers {
+            // A simulated worker that was lost has lost its jobs too.
+            offer.ready.remove(&ResourceClass::AWAITED);
+        }
         let hosts = Rc::clone(&self.offers.hosts[usize::from(is_public)]);
         // Positions count the hosts without the sender.
         let sender = hosts.binary_search(&from).unwrap_or(usize::MAX);

@@ -11,6 +11,9 @@ use crate::thunk::Thunk;
 use crate::time::{Span, Time};
 use crate::wire::claim::{LeaseId, Progress, Timeline, Window};
 
+/// Time for which an idle worker stays with a requester, for each worker in its crowd.
+const STAY_PER_WORKER: Span = Span::from_s(1);
+
 /// One claim stream.
 #[derive(Debug)]
 pub(super) struct Stream {
@@ -28,7 +31,9 @@ pub(super) struct Stream {
     pub(super) last_sent: Time,
     /// Since this time, the requester has had no work.
     pub(super) dry_since: Option<Time>,
-    /// Until this time, the requester is the only one that offers work for this machine.
+    /// Number of the requester's claimants when it last had no work, if they were a [crowd](limits::CROWD); else 0.
+    pub(super) crowd: u32,
+    /// Until this time, the requester is the most likely one to have work for this machine.
     pub(super) offered_until: Time,
     /// Since this time, the window has been zero, so that the stream can be closed.
     pub(super) leaving: Option<Time>,
@@ -50,6 +55,7 @@ impl Stream {
             is_answered: false,
             last_sent: now,
             dry_since: None,
+            crowd: 0,
             offered_until: now,
             leaving: None,
             reported: None,
@@ -60,6 +66,21 @@ impl Stream {
     /// Returns true if the requester has work for this machine, as far as known.
     pub(super) fn is_active(&self) -> bool {
         self.dry_since.is_none() || !self.leases.is_empty()
+    }
+
+    /// Records that the requester has no work.
+    pub(super) fn set_dry(&mut self, now: Time, crowd: u32) {
+        if self.leases.is_empty() {
+            self.dry_since.get_or_insert(now);
+            self.crowd = crowd.min(limits::CLAIMANTS as u32);
+        }
+    }
+
+    /// Returns the time until which an idle worker stays without an offer. That grows with the crowd, all of which would
+    /// answer the next offer.
+    pub(super) fn stays_until(&self) -> Time {
+        let stay = STAY_PER_WORKER.saturating_mul(self.crowd.into()).min(limits::CLAIM_RETRY_MAX);
+        self.dry_since.filter(|_| self.crowd > 0).map_or(Time::ZERO, |since| since + stay)
     }
 
     pub(super) fn lingers_until(&self) -> Option<Time> {

@@ -147,7 +147,7 @@ impl Claims {
             slots: 0,
             free: u32::MAX,
             holds: BTreeSet::new(),
-            offer_table: OfferTable::default(),
+            offer_table: OfferTable::new(seed),
             weights: BTreeMap::new(),
             random: Random::new(seed),
             streams: BTreeMap::new(),
@@ -208,7 +208,7 @@ impl Claims {
             Input::Slots(slots) => self.slots = slots.min(self.me.cores),
             Input::Holds(holds) => self.holds = holds,
             Input::Offer(peer, offer) => {
-                self.offer_table.insert(now, peer, offer);
+                self.offer_table.insert(now, peer, self.orphans.resolve(offer, self.me.platform));
             }
             Input::Received(stream, message) => self.on_received(now, stream, message, effects),
             Input::Closed(stream) => self.drop_stream(now, stream, effects),
@@ -316,11 +316,8 @@ impl Claims {
             // Terms concern only the transfers of the driver.
             FromRequester::Alive | FromRequester::Terms(_) => {}
             FromRequester::Report { resumes } => self.on_report(now, id, resumes, effects),
-            FromRequester::Dry => {
-                if stream.leases.is_empty() {
-                    stream.dry_since.get_or_insert(now);
-                }
-            }
+            FromRequester::Dry => stream.set_dry(now, 0),
+            FromRequester::Crowded(crowd) => stream.set_dry(now, crowd),
             FromRequester::Refuse(wait_ms) => {
                 let peer = stream.peer;
                 self.drop_stream(now, id, effects);

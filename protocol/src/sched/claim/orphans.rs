@@ -10,8 +10,10 @@ use super::job::{JobState, Stage};
 use super::{Claims, Effect, JobKey};
 use crate::limits;
 use crate::name::ThunkName;
+use crate::thunk::Platform;
 use crate::time::{Span, Time};
 use crate::wire::claim::{FromWorker, ThunkHint};
+use crate::wire::offer::{Offer, ResourceClass};
 
 /// Orphans by the keys under which the driver knows them.
 #[derive(Default)]
@@ -30,6 +32,14 @@ struct Orphan {
 impl Orphans {
     fn unfinished(&self) -> impl Iterator<Item = (&JobKey, &Orphan)> {
         self.0.iter().filter(|(_, orphan)| orphan.ended.is_none())
+    }
+
+    /// Returns an offer as it applies to this worker: its awaited thunks are work if they may be these orphans.
+    pub(super) fn resolve(&self, mut offer: Offer, platform: Platform) -> Offer {
+        let awaited = offer.ready.remove(&ResourceClass::AWAITED).filter(|_| !self.0.is_empty());
+        let fitting = ResourceClass { platform, memory_mib_log2: None, ..ResourceClass::AWAITED };
+        offer.ready.extend(awaited.map(|count| (fitting, count)));
+        offer
     }
 
     pub(super) fn running(&self) -> usize {

@@ -1,6 +1,8 @@
 //! Tests of the claim machine, one situation at a time. `tests/cluster` tests all machines
 //! together.
 
+mod crowds;
+
 use std::collections::VecDeque;
 
 use super::*;

@@ -120,8 +120,8 @@ impl Claims {
         slots.saturating_mul(own).div_ceil(own + others.sum::<u32>()).max(1)
     }
 
-    /// Keeps a stream without work open while its requester offers some, and no other offer is worth a try. Offers also
-    /// name work that this machine cannot get yet, such as runs that wait for their workers.
+    /// Keeps a stream without work open while its requester offers some or has a crowd, and no other offer is worth a try.
+    /// Offers also name work that this machine cannot get yet, such as runs that wait for their workers.
     pub(super) fn follow_offers(&mut self, now: Time) {
         // A driver that places all runs sees only the first new volunteers, so these have to make way for the others.
         let is_directed = self.simulation.is_some_and(|it| it.is_directed);
@@ -129,8 +129,12 @@ impl Claims {
             return;
         }
         let (attached, has_slots) = (self.attached(), self.free_slots() > 0);
+        let is_idle = self.has_idle_slot();
         for stream in self.streams.values_mut() {
-            let until = self.offer_table.worth_waiting_until(now, &self.me, stream.peer, &attached);
+            let offered = self.offer_table.offered_until(now, &self.me, stream.peer);
+            let until = if is_idle { offered.max(stream.stays_until()) } else { offered };
+            let rival = self.offer_table.first_rival(now, &self.me, &attached, stream.crowd);
+            let until = until.min(rival);
             stream.offered_until =
                 if has_slots && until > now { until } else { stream.offered_until.min(now) };
         }
@@ -167,7 +171,10 @@ impl Claims {
     }
 
     fn can_claim(&self) -> bool {
-        let few = self.streams.len() < limits::CLAIM_STREAMS.min(self.slots as usize);
+        // Workers stay in crowds for long, so leaving one must not delay the next claim.
+        let staying =
+            self.streams.values().filter(|it| it.leaving.is_none() || it.crowd == 0).count();
+        let few = self.streams.len() < limits::CLAIM_STREAMS && staying < self.slots as usize;
         few && self.drain.is_none()
     }
 

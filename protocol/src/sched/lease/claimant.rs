@@ -35,6 +35,8 @@ pub(super) struct Claimant {
     pub(super) reserve: u32,
     /// Time from which it may take over starved runs. Cores that have only just become free may be busy again at once.
     pub(super) relieves_from: Time,
+    /// True if it accepts the messages that are newer than release 0.2.0.
+    pub(super) is_current: bool,
     /// True if it is trusted to report a lack of progress, and continues long jobs without a stream.
     pub(super) resumes: bool,
     /// Changes only through [`Claimants::set_speed`](super::claimants::Claimants::set_speed).
@@ -74,6 +76,7 @@ impl Claimant {
             window,
             reserve: 0,
             relieves_from: now,
+            is_current: false,
             resumes: false,
             speed: Speed::default(),
             opened: now,

@@ -61,6 +61,15 @@ impl Claimants {
         self.all.len()
     }
 
+    /// Returns the number of claimants without this machine.
+    pub(super) fn workers(&self) -> u32 {
+        u32::try_from(self.by_peer.len()).unwrap_or(u32::MAX)
+    }
+
+    pub(super) fn is_crowd(&self) -> bool {
+        self.workers() > limits::CROWD
+    }
+
     pub(super) fn get(&self, id: &ClaimantId) -> Option<&Claimant> {
         self.all.get(id)
     }

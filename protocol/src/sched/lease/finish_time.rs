@@ -109,11 +109,15 @@ impl Schedule {
         for (at, task) in tasks.enumerate() {
             let is_plain = task.class == first.class && task.session == first.session;
             let Some(work) = self.work_of(task).filter(|_| is_plain) else { return Ok(at) };
-            let able = slots.iter_mut().filter(|(_, id, it)| self.would_take(now, task, (*id, it)));
-            let finishes = able.map(|(free, _, it)| (*free + self.time_on(task, work, it), free));
-            let Some((finish, free)) = finishes.min_by_key(|(finish, _)| *finish) else {
-                return Ok(at);
-            };
+            let mut best: Option<(Span, &mut Span)> = None;
+            for (free, id, it) in &mut slots {
+                let finish = *free + self.time_on(task, work, it);
+                let is_sooner = best.as_ref().is_none_or(|(least, _)| finish < *least);
+                if is_sooner && self.would_take(now, task, (*id, it)) {
+                    best = Some((finish, free));
+                }
+            }
+            let Some((finish, free)) = best else { return Ok(at) };
             if !is_clearly_sooner(finish, wait + self.time_on(task, work, claimant)) {
                 return Ok(at);
             }

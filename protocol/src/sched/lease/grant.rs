@@ -17,6 +17,18 @@ use crate::sched::level::Level;
 use crate::sched::placement::{Candidate, Placement};
 use crate::time::Time;
 
+/// Number of claimants in one round that leave all thunks to faster machines, after which slower ones are not asked.
+/// There may be thousands.
+const DECLINES_MAX: usize = 8;
+
+/// Reason why a claimant with room gets no thunk.
+enum Pass {
+    /// It may get none of them, or leaves only some to faster machines.
+    Unfit,
+    /// It could run all of them, but faster machines would finish sooner.
+    Declined,
+}
+
 /// Orders the queues by the placement policy, and fills free slots from them.
 pub(super) struct Granter {
     placement: Box<dyn Placement>,
@@ -115,15 +127,20 @@ impl Granter {
             if target == FillTarget::Reserves && !schedule.needs_reserves(now) {
                 break;
             }
-            let mut round = Round::default();
-            while schedule.table.queues().len() > schedule.resumption.absences() {
+            let (mut round, mut declines) = (Round::default(), 0);
+            while schedule.ready() > 0 {
                 let Some(claimant_id) = schedule.next_claimant(now, target, &mut round) else {
                     break;
                 };
                 match self.choose_thunk(schedule, now, claimant_id, target, &has_withheld) {
-                    Some(run) => schedule.grant(now, run, claimant_id, effects),
-                    None => {
+                    Ok(run) => schedule.grant(now, run, claimant_id, effects),
+                    Err(pass) => {
                         round.passed.insert(claimant_id);
+                        declines += usize::from(matches!(pass, Pass::Declined));
+                        if declines == DECLINES_MAX {
+                            declines = 0;
+                            round.skip_slower();
+                        }
                     }
                 }
             }
@@ -181,9 +198,9 @@ impl Granter {
         claimant_id: ClaimantId,
         target: FillTarget,
         has_withheld: &Cell<bool>,
-    ) -> Option<RunId> {
-        let (_, bound) = schedule.free_cores(now, claimant_id, target)?;
-        let claimant = schedule.table.claimant(claimant_id)?;
+    ) -> Result<RunId, Pass> {
+        let (_, bound) = schedule.free_cores(now, claimant_id, target).ok_or(Pass::Unfit)?;
+        let claimant = schedule.table.claimant(claimant_id).ok_or(Pass::Unfit)?;
         let is_withheld = |task| {
             let is_withheld = schedule.is_withheld(now, task, claimant);
             has_withheld.set(has_withheld.get() || is_withheld);
@@ -218,7 +235,8 @@ impl Granter {
             Ok(left) => &positions[left..],
             Err(wait) => {
                 self.next_plan = self.next_plan.into_iter().chain([now + wait]).min();
-                return None;
+                let has_seen_all = positions.len() >= schedule.ready().min(limits::LEASE_CHOICE);
+                return Err(if has_seen_all { Pass::Declined } else { Pass::Unfit });
             }
         };
         let tasks = positions.iter().filter_map(|(_, _, run)| schedule.table.task(*run));
@@ -239,10 +257,10 @@ impl Granter {
             })
             .collect();
         if candidates.is_empty() {
-            return None;
+            return Err(Pass::Unfit);
         }
         let chosen = self.placement.choose(&claimant.capabilities, &candidates);
-        positions.get(chosen).or(positions.first()).map(|(_, _, run)| *run)
+        positions.get(chosen).or(positions.first()).map(|(_, _, run)| *run).ok_or(Pass::Unfit)
     }
 
     /// Runs the doubted thunks here that no claimant would get, even if the builds want no slots of this machine.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use super::claimant::ClaimantId;
 use super::copies::{Price, Purpose};
 use super::openings::Round;
+use super::pauses::{IDLE_ENOUGH, Pauses, VISITS_MANY};
 use super::schedule::{FillTarget, Schedule};
 use super::stragglers::LateRuns;
 use super::table::LeaseTable;
@@ -20,13 +21,6 @@ use crate::wire::offer::ResourceClass;
 
 /// Interval of the checks for late and stuck leases while slots are idle.
 pub(super) const CHECK_INTERVAL: Span = Span::from_us(limits::LEASE_STALE.us() / 2);
-
-/// Number of visits, to leases and to idle claimants, beyond which checks become rarer and smaller, so that their CPU
-/// time per second stays bounded.
-const VISITS_MANY: usize = 600;
-
-/// Pause after a check for each further visit.
-const REST_PER_VISIT: Span = Span::from_us(200);
 
 /// Maximum number of idle claimants that one check compares with all runs.
 const OVERTAKERS_MAX: usize = 8;
@@ -47,8 +41,7 @@ pub(super) struct IdleSlots {
     next_check: Option<Time>,
     /// Version of the table at the last check, and the time until which another check of it would find nothing new.
     steady: Option<(u64, Time)>,
-    /// End of the pause after the last check.
-    rests_until: Time,
+    pauses: Pauses,
     speculated: u64,
     moved: u64,
 }
@@ -64,7 +57,7 @@ impl IdleSlots {
             own_idle_since: None,
             next_check: None,
             steady: None,
-            rests_until: Time::ZERO,
+            pauses: Pauses::default(),
             speculated: 0,
             moved: 0,
         }
@@ -99,6 +92,7 @@ impl IdleSlots {
         }
         self.batch_thunks += 1;
         self.own_idle_since = None;
+        self.pauses.end_lull();
     }
 
     /// Records an event after which a check may find something new.
@@ -106,17 +100,18 @@ impl IdleSlots {
         self.steady = None;
     }
 
-    fn steady_until(&self, table: &LeaseTable) -> Time {
-        let steady = self.steady.filter(|(version, _)| *version == table.version());
-        steady.map_or(Time::ZERO, |(_, until)| until).max(self.rests_until)
+    fn steady_until(&self, schedule: &Schedule) -> Time {
+        let steady = self.steady.filter(|(version, _)| *version == schedule.table.version());
+        let pause = self.pauses.end(schedule, !self.overdue.is_empty());
+        steady.map_or(Time::ZERO, |(_, until)| until).max(pause)
     }
 
     /// Schedules a check if slots may be left after the queued thunks were granted.
-    pub(super) fn plan_check(&mut self, table: &LeaseTable, now: Time) {
-        if table.leases().is_empty() {
+    pub(super) fn plan_check(&mut self, schedule: &Schedule, now: Time) {
+        if schedule.table.leases().is_empty() {
             self.overdue.clear();
             self.in_transfer = 0;
-        } else if table.has_spare_slots() {
+        } else if schedule.has_spare_slots() {
             let is_eager = self.speculation.is_eager(self.batch_thunks);
             let check = now + if is_eager { Span::ZERO } else { CHECK_INTERVAL };
             self.next_check = Some(self.next_check.map_or(check, |next| next.min(check)));
@@ -124,19 +119,19 @@ impl IdleSlots {
     }
 
     /// Returns the time of the next check.
-    pub(super) fn next_deadline(&self, table: &LeaseTable) -> Option<Time> {
+    pub(super) fn next_deadline(&self, schedule: &Schedule) -> Option<Time> {
         let check = self.next_check?;
-        if !self.is_quiet || table.leases().is_empty() {
+        if !self.is_quiet || schedule.table.leases().is_empty() {
             return Some(check);
         }
-        table.has_spare_slots().then(|| first_check(check, self.steady_until(table)))
+        schedule.has_spare_slots().then(|| first_check(check, self.steady_until(schedule)))
     }
 
     /// Moves the next check past those that a quiet machine has omitted before `until`.
-    pub(super) fn skip_checks(&mut self, table: &LeaseTable, until: Time) {
+    pub(super) fn skip_checks(&mut self, schedule: &Schedule, until: Time) {
         if let Some(check) = self.next_check.filter(|_| self.is_quiet) {
             let next = first_check(check, until);
-            self.next_check = Some(self.next_deadline(table).map_or(next, |due| due.min(next)));
+            self.next_check = Some(self.next_deadline(schedule).map_or(next, |due| due.min(next)));
         }
     }
 
@@ -150,9 +145,8 @@ impl IdleSlots {
         if self.next_check.is_none_or(|check| now < check) {
             return;
         }
-        let table = &schedule.table;
-        self.next_check = (!table.leases().is_empty()).then_some(now + CHECK_INTERVAL);
-        if table.has_spare_slots() && self.steady_until(table) <= now {
+        self.next_check = (!schedule.table.leases().is_empty()).then_some(now + CHECK_INTERVAL);
+        if schedule.has_spare_slots() && self.steady_until(schedule) <= now {
             self.fill(schedule, now, effects);
         }
     }
@@ -180,12 +174,17 @@ impl IdleSlots {
         let [late, stuck] = self.relieve(schedule, now, wanted, (&all, allowance), effects);
         schedule.summarise(now);
         schedule.check_summaries();
-        // Late leases without a slot are offered to other members.
+        // Late leases without a slot are offered to other members, unless many have had one and have not taken them.
         self.overdue.clear();
         let left = schedule.summaries.of(late.leases().chain(stuck.leases()));
         for granted in left.filter(|granted| granted.is_newest) {
             *self.overdue.entry(granted.class).or_insert(0) += 1;
         }
+        self.overdue.retain(|class, _| {
+            let best = schedule.idle_members().take(limits::CROWD as usize);
+            let best = best.filter_map(|id| schedule.table.claimant(id));
+            best.filter(|it| class.fits(&it.capabilities)).count() < IDLE_ENOUGH
+        });
         let runs = LateRuns::new(schedule, &*self.speculation);
         // The newest leases are the likeliest to change, and one that does decides.
         let mut spans = schedule
@@ -199,9 +198,7 @@ impl IdleSlots {
             now + steady.filter(|_| !schedule.table.leases().is_empty()).unwrap_or_default();
         let until = schedule.next_room(now).map_or(steady, |room| room.min(steady));
         self.steady = Some((schedule.table.version(), until));
-        let visits = schedule.table.leases().len() + round.passed.len();
-        self.rests_until =
-            now + REST_PER_VISIT.saturating_mul(visits.saturating_sub(VISITS_MANY) as u64);
+        self.pauses.begin(schedule, now, round.passed.len());
     }
 
     /// Gives stuck leases, and copies of late ones, to the idle claimants in turn. Returns those that still want a slot.
@@ -291,10 +288,18 @@ impl IdleSlots {
                 continue;
             }
             let idle_since = self.own_idle_since.filter(|_| id == ClaimantId::Own);
+            // A worker is charged at least the time that a run has lasted.
+            let affordable = match id {
+                ClaimantId::Own => Time::ZERO,
+                ClaimantId::Stream(_) => {
+                    Time::ZERO + (now - Time::ZERO - (*allowance).max(limits::COPY_BUDGET_MIN))
+                }
+            };
             let mut leases = Wanted::sorted(schedule.summaries.iter().filter_map(|granted| {
                 let holder = granted.holder.filter(|_| granted.started.is_some())?;
                 let is_bound = granted.is_pending || holder.is_preferred;
-                if is_bound || granted.claimant == id || granted.copies > 1 {
+                let is_too_dear = granted.started.is_some_and(|started| started < affordable);
+                if is_bound || is_too_dear || granted.claimant == id || granted.copies > 1 {
                     return None;
                 }
                 let gain = || schedule.overtaking(now, schedule.table.lease(granted.lease)?, to);
@@ -378,7 +383,7 @@ impl IdleSlots {
 /// Returns the next claimant with a slot for moves and copies, and adds it to those that have had their turn.
 fn next_idle(schedule: &mut Schedule, now: Time, round: &mut Round) -> Option<ClaimantId> {
     // The slots of workers belong to the ready thunks of any session.
-    let next = match schedule.table.queues().is_empty() {
+    let next = match schedule.ready() == 0 {
         true => schedule.next_claimant(now, FillTarget::Slots, round),
         false => round.passed.is_empty().then_some(ClaimantId::Own),
     };

@@ -56,6 +56,7 @@ mod line;
 mod openings;
 mod outputs;
 mod own_slots;
+mod pauses;
 mod places;
 mod preference;
 mod probation;
@@ -349,6 +350,8 @@ pub struct Leases {
     isolation: Isolation,
     /// Number of other members that are connected.
     members: usize,
+    /// Time at which the last worker claims again that was refused for lack of a place.
+    last_return: Time,
     next: NextRun,
 }
 
@@ -384,14 +387,15 @@ impl Leases {
             idle: IdleSlots::new(policy.speculation),
             isolation: policy.isolation,
             members: 0,
+            last_return: Time::ZERO,
             next: NextRun::default(),
         }
     }
 
     /// Applies one input and appends its effects.
     pub fn handle(&mut self, now: Time, input: Input, effects: &mut Vec<Effect>) {
+        self.idle.skip_checks(&self.schedule, now + Span::from_us(1));
         let Schedule { table, verifier, custody, preference, .. } = &mut self.schedule;
-        self.idle.skip_checks(table, now + Span::from_us(1));
         if !matches!(input, Input::Received(_, FromWorker::Heartbeat(_)) | Input::Silent(..)) {
             self.idle.invalidate();
         }
@@ -505,12 +509,15 @@ impl Leases {
             .next_deadline()
             .into_iter()
             .chain(self.schedule.timers.next_deadline());
-        claimants.chain(self.granter.next_deadline()).chain(self.idle.next_deadline(table)).min()
+        claimants
+            .chain(self.granter.next_deadline())
+            .chain(self.idle.next_deadline(&self.schedule))
+            .min()
     }
 
     /// Performs all actions that are due.
     pub fn handle_timeout(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        self.idle.skip_checks(&self.schedule.table, now);
+        self.idle.skip_checks(&self.schedule, now);
         let due = self.schedule.table.claimants().due(now);
         let is_silent = |claimant_id: &ClaimantId| {
             let claimant = self.schedule.table.claimant(*claimant_id);
@@ -550,7 +557,7 @@ impl Leases {
     fn assign(&mut self, now: Time, effects: &mut Vec<Effect>) {
         self.resume_deferred(now, effects);
         self.granter.assign(&mut self.schedule, now, effects);
-        self.idle.plan_check(&self.schedule.table, now);
+        self.idle.plan_check(&self.schedule, now);
         self.schedule.refresh(now);
         self.schedule.check_openings(now);
         self.schedule.check_doubts(now);

@@ -90,6 +90,8 @@ pub(super) struct Round {
     pub(super) passed: BTreeSet<ClaimantId>,
     /// Rank above which all have had their turn, with the version and the last tier for which that holds.
     position: Option<((u64, Tier), Rank)>,
+    /// Rank above which none gets a further turn.
+    limit: Option<Rank>,
     /// True if volunteers get no turn.
     is_private: bool,
 }
@@ -97,6 +99,14 @@ pub(super) struct Round {
 impl Round {
     pub(super) fn new(includes_volunteers: bool) -> Self {
         Self { is_private: !includes_volunteers, ..Self::default() }
+    }
+
+    /// Skips the claimants that follow the last one for their speed alone. Faster ones behind a relay keep their turn.
+    pub(super) fn skip_slower(&mut self) {
+        if let Some((_, ((is_preferred, is_own, is_direct, _), ..))) = self.position.take() {
+            self.limit =
+                Some(((is_preferred, is_own, is_direct, i32::MIN), 0, 0, Reverse(LAST_ID)));
+        }
     }
 }
 
@@ -268,7 +278,8 @@ impl Schedule {
         let last = if round.is_private { Tier::Trusted } else { self.last_tier() };
         let state = (self.openings.version, last);
         let position = round.position.filter(|(of, _)| *of == state);
-        let to = position.map_or(Bound::Unbounded, |(_, rank)| Bound::Included(rank));
+        let to = position.map(|(_, rank)| rank).or(round.limit);
+        let to = to.map_or(Bound::Unbounded, Bound::Included);
         let firsts = self.openings.ranks[..=last as usize].iter().filter_map(|by_target| {
             let mut ranks = by_target[target as usize].range((Bound::Unbounded, to));
             ranks.rfind(|(.., Reverse(id))| !round.passed.contains(id))
@@ -291,9 +302,10 @@ impl Schedule {
             let has_other = tickets.next().is_some();
             open().any(|run| has_other || !self.verifier.has_ballot_of(run, first))
         };
-        if admits_new && (queues.is_empty() || open().any(|run| !self.verifier.has_ballots(run))) {
+        let is_idle = self.ready() == 0;
+        if admits_new && (is_idle || open().any(|run| !self.verifier.has_ballots(run))) {
             Tier::New
-        } else if queues.is_empty() || has_work_for_proven() {
+        } else if is_idle || has_work_for_proven() {
             Tier::Proven
         } else {
             Tier::Trusted
@@ -304,6 +316,12 @@ impl Schedule {
     pub(super) fn fastest_idle(&mut self, now: Time) -> Option<Speed> {
         self.refresh(now);
         Some(self.table.claimant(self.openings.speeds.last()?.1)?.speed)
+    }
+
+    /// Returns the trusted claimants with a free slot, in the order in which they are served.
+    pub(super) fn idle_members(&self) -> impl ExactSizeIterator<Item = ClaimantId> {
+        let ranks = &self.openings.ranks[Tier::Trusted as usize][FillTarget::Slots as usize];
+        ranks.iter().rev().map(|(.., Reverse(id))| *id)
     }
 
     /// Returns the next time at which a claimant accepts more: after its backoff, or in its queue.

@@ -25,8 +25,13 @@ impl Leases {
     /// are late; and the trees of the next ones.
     pub fn unleased_thunks(&self) -> (BTreeMap<ResourceClass, u32>, BTreeSet<ValueName>) {
         let mut counts = self.schedule.table.queues().counts();
-        if counts.is_empty() {
-            counts.clone_from(self.idle.overdue());
+        if self.schedule.ready() == 0 {
+            if self.schedule.resumption.is_crowded() {
+                counts = BTreeMap::from([(ResourceClass::AWAITED, 1)]);
+            }
+            for (class, count) in self.idle.overdue() {
+                *counts.entry(*class).or_default() += count;
+            }
         }
         let heads =
             self.schedule.table.queues().heads().filter_map(|run| self.schedule.table.task(run));
@@ -99,6 +104,11 @@ impl Leases {
     /// Returns the content of an offer to volunteers: the numbers of thunks by class that they may lease.
     pub fn public_thunks(&self) -> BTreeMap<ResourceClass, u32> {
         self.schedule.table.queues().public_counts()
+    }
+
+    /// Returns the number of workers that have claimed from this requester.
+    pub fn workers(&self) -> u32 {
+        self.schedule.table.claimants().workers()
     }
 
     /// Returns true if a volunteer has this lease.

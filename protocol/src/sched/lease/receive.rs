@@ -11,12 +11,15 @@ use super::{Effect, Leases};
 use crate::limits;
 use crate::peer::{PeerId, StreamId};
 use crate::sched::reputation::Trust;
-use crate::time::Time;
+use crate::time::{Span, Time};
 use crate::wire::admission::Grant;
 use crate::wire::claim::{
     FromRequester, FromWorker, KeptOutputs, LeaseId, Open, Progress, Receipt, Window, keeper_mark,
     progress_mark,
 };
+
+/// Interval at which the workers claim again that a full requester has refused.
+const RETURN_INTERVAL: Span = Span::from_ms(200);
 
 impl Leases {
     pub(super) fn on_opened(
@@ -34,8 +37,13 @@ impl Leases {
         self.schedule.record_contact(now);
         let wait = match self.schedule.record.reputations().trust(now, Some(peer)) {
             Trust::Nothing(until) => until - now,
-            // Thousands may be refused, and few places become free.
-            _ if self.schedule.table.claimants().len() > limits::CLAIMANTS => limits::BACKOFF_MAX,
+            // Thousands may be refused, and few places become free, so they return one after the other.
+            _ if self.schedule.table.claimants().len() > limits::CLAIMANTS => {
+                let wait = self.last_return + RETURN_INTERVAL - now;
+                let wait = wait.clamp(limits::BACKOFF_MAX, limits::CLAIM_RETRY_MAX);
+                self.last_return = now + wait;
+                wait
+            }
             _ => {
                 let mut claimant = Claimant::new(now, Some(peer), open.capabilities, open.window);
                 if let Some(grant) = grant {
@@ -47,7 +55,7 @@ impl Leases {
                     self.schedule.custody.add_keeper(peer);
                 }
                 if open.holds.contains(&progress_mark()) {
-                    claimant.resumes = claimant.cohort.is_none();
+                    (claimant.is_current, claimant.resumes) = (true, claimant.cohort.is_none());
                     let request = FromRequester::Report { resumes: claimant.resumes };
                     effects.push(Effect::Send(stream, request));
                 }

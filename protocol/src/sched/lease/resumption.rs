@@ -1,7 +1,7 @@
 //! Long runs outlive their claim streams: they wait for their workers, and new leases adopt their jobs.
 //!
 //! A run that waits is queued, so that it is offered and its worker claims again. No machine gets it, and its session
-//! still sees it as started. The wait ends
+//! still sees it as started. Beside a crowd, it is offered as [`AWAITED`](crate::wire::offer::ResourceClass::AWAITED). The wait ends
 //!
 //! - when the worker reports its [orphans](crate::wire::claim::Progress::orphans), with or without this one;
 //! - soon after this machine has contact with other workers, because then the worker is the one that is absent;
@@ -54,6 +54,8 @@ pub(super) struct Absence {
     /// Time for which the run had lasted.
     ran: Span,
     until: Time,
+    /// True if the requester has had a crowd meanwhile. Then the run is offered only to workers with orphans.
+    is_crowded: bool,
 }
 
 #[derive(Default)]
@@ -71,6 +73,11 @@ impl Resumption {
     /// Returns the number of queued runs that wait for their workers.
     pub(super) fn absences(&self) -> usize {
         self.absences.len()
+    }
+
+    /// Returns true if runs wait, and a crowd would claim them in vain.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.absences.values().any(|absence| absence.is_crowded)
     }
 
     /// Forgets a run that has ended.
@@ -120,7 +127,8 @@ impl Schedule {
         {
             return false;
         }
-        let absence = Absence { peer, since: now, ran, until: now + wait };
+        let is_crowded = self.table.claimants().is_crowd() || self.resumption.is_crowded();
+        let absence = Absence { peer, since: now, ran, until: now + wait, is_crowded };
         self.timers.set(now + PATIENCE_MIN, Timer::Absence(granted.run));
         self.resumption.absences.insert(granted.run, absence);
         self.table.enqueue(granted.run);
@@ -132,6 +140,7 @@ impl Schedule {
         for (run, absence) in &mut self.resumption.absences {
             let before = absence.until;
             absence.record_contact(now);
+            absence.is_crowded |= self.table.claimants().is_crowd();
             if absence.until < before {
                 self.timers.set(absence.until, Timer::Absence(*run));
             }

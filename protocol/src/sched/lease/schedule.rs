@@ -270,6 +270,17 @@ impl Schedule {
         claimant.is_some_and(|it| it.window.slots > 0 && !self.is_resting(now, it))
     }
 
+    /// Returns the number of queued runs that do not wait for their lost workers.
+    pub(super) fn ready(&self) -> usize {
+        self.table.queues().len().saturating_sub(self.resumption.absences())
+    }
+
+    /// Returns true if there may be slots for which no thunk is ready: on any claimant, or those of one session.
+    pub(super) fn has_spare_slots(&self) -> bool {
+        let queues = self.table.queues();
+        self.ready() == 0 || self.table.own().with_free_slots().any(|it| !queues.has_thunks_of(it))
+    }
+
     pub(super) fn is_queued(&self, run: RunId) -> bool {
         self.table.task(run).is_some_and(|task| task.leases.is_empty())
     }
@@ -349,8 +360,7 @@ impl Schedule {
         let tasks = self.table.tasks();
         if self.checks_tasks() {
             self.table.check_invariants();
-            self.resumption
-                .check_invariants(|run| tasks.get(&run).is_some_and(|it| it.leases.is_empty()));
+            self.resumption.check_invariants(|run| self.is_queued(run));
             let unconfirmed = tasks.values().filter(|task| task.unconfirmed.is_some());
             debug_assert_eq!(unconfirmed.count(), self.record.unconfirmed());
             self.verifier.check_invariants(|run| tasks.contains_key(run));

@@ -383,7 +383,11 @@ impl LeaseTable {
             let is_idle =
                 claimant.leases.is_empty() && claimant.window.slots.max(claimant.reserve) > 0;
             if is_idle && claimant.peer.is_some() && !claimant.is_notified {
-                self.send(now, claimant_id, FromRequester::Dry, effects);
+                let message = match self.claimants.is_crowd() && claimant.is_current {
+                    true => FromRequester::Crowded(self.claimants.workers()),
+                    false => FromRequester::Dry,
+                };
+                self.send(now, claimant_id, message, effects);
                 if let Some(claimant) = self.claimants.get_mut(&claimant_id) {
                     claimant.is_notified = true;
                 }
@@ -460,12 +464,6 @@ impl LeaseTable {
         let session = task.session.filter(|_| claimant.peer.is_none());
         let cores = claimant.cores_of(task.class.cores).min(self.own.slots(session));
         claimant.has_room(cores, bound) && self.own.has_room(session, cores)
-    }
-
-    /// Returns true if there may be slots for which no thunk is ready: on any claimant, or those of one session.
-    pub(super) fn has_spare_slots(&self) -> bool {
-        self.ready_queues.is_empty()
-            || self.own.with_free_slots().any(|it| !self.ready_queues.has_thunks_of(it))
     }
 
     /// Checks all leases and tasks.

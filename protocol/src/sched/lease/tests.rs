@@ -2,6 +2,7 @@
 //! together.
 
 mod confirmation;
+mod crowds;
 mod custody;
 mod deferrals;
 mod progress;

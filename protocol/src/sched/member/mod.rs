@@ -214,7 +214,8 @@ impl Member {
         let before = self.busy();
         self.balance(now, effects);
         self.check_invariants(before);
-        let Some(requester) = &self.requester else { return 0 };
+        let Some(requester) = &mut self.requester else { return 0 };
+        requester.offerer.set_workers(requester.leases.workers());
         let (mut ready, trees) = requester.leases.unleased_thunks();
         let unleased = ready.values().fold(0, |sum: u32, count| sum.saturating_add(*count));
         let wanted = unleased.max(requester.leases.in_transfer());

@@ -17,9 +17,12 @@
 //!                                 '--empty offer, not repeated in time--> forgotten
 //! ```
 
+mod call;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::call::Call;
 use crate::limits;
 use crate::name::ValueName;
 use crate::peer::PeerId;
@@ -54,7 +57,12 @@ pub struct Offerer {
     wanted: Offer,
     due: Option<Time>,
     delays: OfferDelays,
+    /// Number of the requester's workers.
+    workers: u32,
 }
+
+/// Number of intervals for which a requester with a [crowd](limits::CROWD) keeps a small offer back.
+const SMALL_OFFER_INTERVALS: u64 = 12;
 
 /// Delays before an offer is published. Gossip needs them; drivers with another channel may not.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -83,12 +91,18 @@ impl Offerer {
             wanted: nothing,
             due: None,
             delays: OfferDelays::default(),
+            workers: 0,
         }
     }
 
     /// Sets other delays.
     pub fn with_delays(self, delays: OfferDelays) -> Self {
         Self { delays, ..self }
+    }
+
+    /// Sets the number of workers that have claimed from this requester.
+    pub fn set_workers(&mut self, workers: u32) {
+        self.workers = workers;
     }
 
     /// Applies one input and appends its effects.
@@ -125,7 +139,16 @@ impl Offerer {
     /// Returns the earliest time for an offer: after the burst, and after the minimum interval. An
     /// offer that is due earlier stays so.
     fn next_due(&self, now: Time) -> Time {
-        let settled = now + self.delays.settle;
+        let thunks = self.wanted.ready.values().fold(0, |sum: u32, it| sum.saturating_add(*it));
+        // One of so many workers is likely to become free soon. A lost one has only seconds to return.
+        let is_small = thunks.saturating_mul(limits::CROWD) < self.workers;
+        let is_new = |it: &ResourceClass| {
+            *it != ResourceClass::AWAITED && !self.published.ready.contains_key(it)
+        };
+        let settled = match is_small && self.wanted.ready.keys().any(is_new) {
+            true => now + self.delays.interval.saturating_mul(SMALL_OFFER_INTERVALS),
+            false => now + self.delays.settle,
+        };
         let earliest =
             self.published_at.map_or(settled, |at| settled.max(at + self.delays.interval));
         self.due.map_or(earliest, |due| due.min(earliest))
@@ -150,10 +173,14 @@ impl Offerer {
     }
 }
 
+/// Returns the power of four that a count has reached.
+fn level(count: &u32) -> Option<u32> {
+    count.checked_ilog(4)
+}
+
 /// Returns true if an offer has a class that the previous one lacks, or a count that has reached another power of four.
 /// A worker that has claimed it in vain then tries again at once.
 pub fn has_grown(previous: &Offer, offer: &Offer) -> bool {
-    let level = |count: &u32| count.checked_ilog(4);
     offer
         .ready
         .iter()
@@ -181,6 +208,7 @@ pub struct OfferTable {
     served: BTreeMap<PeerId, Span>,
     /// True if offers of work are valid without being repeated.
     pub(crate) keeps_offers: bool,
+    seed: u64,
 }
 
 #[derive(Debug)]
@@ -188,6 +216,7 @@ struct Listed {
     offer: Offer,
     expires: Time,
     in_vain: Option<InVain>,
+    call: Call,
 }
 
 /// Time for which claims of an offer have got nothing. Its thunks may wait for other workers.
@@ -217,6 +246,11 @@ struct Backoff {
 }
 
 impl OfferTable {
+    /// Returns an empty table whose draws follow from a seed.
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { seed, ..Self::default() }
+    }
+
     /// Adds an offer and returns true if it is new. The sender must be authenticated.
     pub fn insert(&mut self, now: Time, peer: PeerId, offer: Offer) -> bool {
         self.expire(now);
@@ -237,7 +271,11 @@ impl OfferTable {
             limits::OFFER_LIFE
         };
         let in_vain = known.filter(|it| !has_grown(&it.offer, &offer)).and_then(|it| it.in_vain);
-        self.offers.insert(peer, Listed { offer, expires: now + life, in_vain });
+        let call = match known.filter(|it| !it.offer.is_withdrawal()) {
+            Some(listed) => listed.call.with(&offer),
+            None => Call::new(now, self.seed ^ offer.number).with(&offer),
+        };
+        self.offers.insert(peer, Listed { offer, expires: now + life, in_vain, call });
         true
     }
 
@@ -282,23 +320,27 @@ impl OfferTable {
         ranked.max().map(|(_, _, _, peer)| peer)
     }
 
-    /// Returns the time until which a worker without leases waits for a requester: while that offers work, and until
-    /// the offer of one that is not attached is worth a try.
-    pub(crate) fn worth_waiting_until(
+    /// Returns the time until which a requester offers work for a machine.
+    pub(crate) fn offered_until(&self, now: Time, machine: &Capabilities, peer: PeerId) -> Time {
+        let listed = self.offers.get(&peer).filter(|it| it.has_work(now, machine));
+        listed.map_or(Time::ZERO, |it| it.expires)
+    }
+
+    /// Returns the time from which the offer of a requester that is not attached is worth leaving one without work, whose
+    /// claimants are this crowd.
+    pub(crate) fn first_rival(
         &self,
         now: Time,
         machine: &Capabilities,
-        peer: PeerId,
         attached: &BTreeSet<PeerId>,
+        crowd: u32,
     ) -> Time {
-        let Some(own) = self.offers.get(&peer).filter(|it| it.has_work(now, machine)) else {
-            return Time::ZERO;
-        };
         let others = self
             .offers
             .iter()
             .filter(|(peer, it)| !attached.contains(peer) && it.has_work(now, machine));
-        others.map(|(_, listed)| listed.next_try()).fold(own.expires, Time::min)
+        let tries = others.map(|(_, listed)| listed.next_try().max(listed.call.turn(crowd)));
+        tries.min().unwrap_or(Time::MAX)
     }
 
     /// Records that a requester has had no lease for this machine since a time, whatever it offers.
@@ -327,7 +369,7 @@ impl OfferTable {
 
     /// Records that a requester refuses claims for this long.
     pub fn record_refusal(&mut self, now: Time, peer: PeerId, wait: Span) {
-        let until = now + wait.clamp(limits::BACKOFF_MIN, limits::BACKOFF_MAX);
+        let until = now + wait.clamp(limits::BACKOFF_MIN, limits::CLAIM_RETRY_MAX);
         self.back_off(peer, until);
         self.record_in_vain(until, peer, until);
     }

@@ -49,6 +49,21 @@ fn a_burst_is_one_offer_and_constant_change_is_four_a_second() {
 }
 
 #[test]
+fn a_requester_with_a_crowd_keeps_only_a_small_offer_back() {
+    let delay = |workers, input| {
+        let mut offerer = Offerer::new(100);
+        offerer.set_workers(workers);
+        offerer.handle(Time::ZERO, input, &mut Vec::new());
+        offerer.next_deadline().map(|due| due - Time::ZERO)
+    };
+    let awaited = Input::UnleasedThunks([(ResourceClass::AWAITED, 1)].into(), BTreeSet::new());
+    assert_eq!(delay(1000, unleased(15)), Some(Span::from_s(3)));
+    for (workers, input) in [(limits::CROWD, unleased(1)), (1000, unleased(16)), (1000, awaited)] {
+        assert_eq!(delay(workers, input), Some(limits::OFFER_SETTLE));
+    }
+}
+
+#[test]
 fn an_offer_is_repeated_while_valid_and_withdrawn_once() {
     let messages = published(&[(0, 5), (7_000_000, 0)], 60_000_000);
     let refreshes: Vec<u32> = messages.iter().map(|(_, count)| *count).collect();

@@ -3,9 +3,9 @@
 use super::*;
 
 #[test]
-fn a_full_requester_refuses_further_claims_for_the_longest_backoff() {
+fn a_full_requester_lets_further_workers_return_one_after_the_other_from_the_longest_backoff_on() {
     let mut bench = Bench::new();
-    let further = limits::CLAIMANTS as u64 + 1;
+    let further = limits::CLAIMANTS as u64 + 4000;
     for number in 1..=further {
         let open =
             Open { capabilities: MACHINE, window: Window::default(), holds: BTreeSet::new() };
@@ -14,9 +14,12 @@ fn a_full_requester_refuses_further_claims_for_the_longest_backoff() {
         let input = Input::Opened(StreamId(number), PeerId(key), open);
         bench.leases.handle(bench.now, input, &mut bench.effects);
     }
-    let refusal = FromRequester::Refuse((limits::BACKOFF_MAX.us() / 1000) as u32);
-    let stream = StreamId(further);
-    assert_eq!(bench.effects, [Effect::Send(stream, refusal), Effect::Close(stream)]);
+    let waits = Vec::from_iter(bench.effects.chunks(2).map(|effects| match effects {
+        [Effect::Send(stream, FromRequester::Refuse(ms)), Effect::Close(it)] if it == stream => *ms,
+        other => panic!("{other:?}"),
+    }));
+    assert_eq!((waits.len(), &waits[..3]), (4000, &[60_000, 60_200, 60_400][..]));
+    assert_eq!(waits.last(), Some(&600_000));
 }
 
 #[test]

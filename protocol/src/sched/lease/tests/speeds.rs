@@ -118,3 +118,18 @@ fn this_machine_doubts_a_worker_of_unknown_speed_for_a_limited_time() {
     assert!(bench.leases.counts().wasted <= Span::from_s(3600) / 20, "{:?}", bench.leases.counts());
     assert_eq!(bench.leases.load(), (1, 1));
 }
+
+#[test]
+fn many_slow_workers_leave_thunks_to_a_fast_one_even_behind_a_relay() {
+    for is_relayed in [false, true] {
+        let speeds = Vec::from_iter([800].into_iter().chain([100; 20]));
+        let mut bench = remembering(&[("a.o", 8), ("b.o", 8)], &speeds);
+        bench.send(Input::Relayed(peer(1), is_relayed));
+        (1..=21).for_each(|number| _ = bench.open(number, 1, 0));
+        bench.pass(Span::from_s(1)).ready("a.o");
+        let (lease, name) = bench.one();
+        bench.receive(1, FromWorker::Started(lease)).ready("b.o");
+        assert_eq!(bench.pass(Span::from_s(1)).claimants(), []);
+        assert_eq!(bench.receipt(1, lease, Ok(reduced(name))).claimants(), [stream(1)]);
+    }
+}
