@@ -80,6 +80,20 @@ def meshes(hosts: int) -> dict[str, list[str]]:
     links = [f"platform.hosts.{at}.access={{ bandwidth = '{it} Mbit/s' }}" for at, it in enumerate((1000, 100))]
     unequal = "workload.work={ distribution = 'lognormal', mean = 100, cv = 0.3 }"
     volunteers = [*rounds(4), "platform.hosts.1.role=volunteer", *checkers]
+    hours = [f"{{ distribution = 'exponential', mean = '{it} h' }}" for it in (8, 2)]
+    desktops = [
+        f"platform.hosts.1.count={hosts}",
+        "platform.hosts.1.speed={ distribution = 'lognormal', mean = 1, cv = 0.3 }",
+        f"platform.hosts.1.churn={{ up = {hours[0]}, down = {hours[1]}, steady = true }}",
+        "workload.work={ distribution = 'lognormal', mean = 300, cv = 0.3 }",
+    ]
+
+    def jobs(count: int, tasks: int, users: int) -> list[str]:
+        arrivals = f"workload.arrivals={{ count = {count}, every = {1200 / count}, users = {users} }}"
+        shape = [f"platform.hosts.0.count={users}", f"workload.tasks={tasks}", "policy.name=critical-path"]
+        return [*desktops, *shape, arrivals]
+
+    lies = ["platform.hosts.1.liars={ share = 0.02, lie = 'result' }", "workload.input=100 kB", "workload.output=20 kB"]
     return {
         "2 tasks per host, no speculation": [*rounds(2), "speculation=none"],
         "10 tasks per host, no speculation": [*rounds(10), "speculation=none"],
@@ -91,6 +105,10 @@ def meshes(hosts: int) -> dict[str, list[str]]:
         "4 tasks per host, volunteers": volunteers,
         "4 tasks per host, volunteers, unequal": [*volunteers, unequal],
         "4 tasks per host, volunteers, unequal, one ticket": [*volunteers, unequal, "platform.hosts.1.tickets=1"],
+        "4 tasks per host, volunteers on desktops, with data and liars": [*volunteers, *desktops, *links, *lies],
+        "ten jobs on desktops, one user": jobs(10, hosts // 2, 1),
+        "ten jobs on desktops, five users": jobs(10, hosts // 2, 5),
+        "jobs of 200 tasks on desktops, five users": jobs(max(1, hosts // 40), 200, 5),
     }
 
 
