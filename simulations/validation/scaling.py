@@ -93,6 +93,12 @@ def meshes(hosts: int) -> dict[str, list[str]]:
         shape = [f"platform.hosts.0.count={users}", f"workload.tasks={tasks}", "policy.name=critical-path"]
         return [*desktops, *shape, arrivals]
 
+    short = [
+        "platform.hosts.1.cores=4",
+        "platform.hosts.0.access={ bandwidth = '10 Gbit/s' }",
+        "workload.work={ distribution = 'lognormal', mean = 5, cv = 1 }",
+        "workload.output=1 MB",
+    ]
     lies = ["platform.hosts.1.liars={ share = 0.02, lie = 'result' }", "workload.input=100 kB", "workload.output=20 kB"]
     return {
         "2 tasks per host, no speculation": [*rounds(2), "speculation=none"],
@@ -101,6 +107,7 @@ def meshes(hosts: int) -> dict[str, list[str]]:
         "10 tasks per host": rounds(10),
         "4 tasks per host, unequal": [*rounds(4), unequal],
         "4 tasks per host, with data": [*rounds(4), *links, "workload.input=200 kB", "workload.output=200 kB"],
+        "5 short tasks per host with 4 cores, large outputs": [*rounds(5), *links, *short],
         "4 tasks per host, churn": [*rounds(4), f"platform.hosts.1.churn={{ up = {up}, down = {down} }}"],
         "4 tasks per host, volunteers": volunteers,
         "4 tasks per host, volunteers, unequal": [*volunteers, unequal],

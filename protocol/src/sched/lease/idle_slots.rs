@@ -1,5 +1,6 @@
 //! Uses slots that are idle although no thunk is ready.
 
+use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -24,6 +25,9 @@ pub(super) const CHECK_INTERVAL: Span = Span::from_us(limits::LEASE_STALE.us() /
 
 /// Maximum number of idle claimants that one check compares with all runs.
 const OVERTAKERS_MAX: usize = 8;
+
+/// Number of copies that the budget refuses in one check, after which slower claimants are not asked.
+const REFUSALS_MAX: usize = OVERTAKERS_MAX * VISITS_MANY;
 
 /// Checks periodically for leases that an idle slot should take over or copy.
 pub(super) struct IdleSlots {
@@ -215,6 +219,9 @@ impl IdleSlots {
         let share = allowance / (late.len() as u64 + 1);
         // With the number of late leases for which it was computed.
         let mut price = (usize::MAX, Price::Free);
+        // Copies can only raise the price, so it is computed again only after a claimant has taken none.
+        let mut has_copied = false;
+        let refusals = Cell::new(0);
         while !(stuck.is_empty() && late.is_empty()) {
             let Some(id) = next_idle(schedule, now, round) else { break };
             while let Some((run, ())) = stuck.pop_with(schedule, now, id, |granted| {
@@ -226,28 +233,33 @@ impl IdleSlots {
             if schedule.free_cores(now, id, FillTarget::Slots).is_none() {
                 continue;
             }
-            if is_budgeted && price.0 != late.len() {
+            if !std::mem::take(&mut has_copied) && is_budgeted && price.0 != late.len() {
                 price = (late.len(), schedule.least_price(&late));
             }
             let Some(to) = schedule.table.claimant(id) else { continue };
             let takes = self.speculation.takes(schedule.record.speed_permille(to.peer), all)
                 && price.1.on(to.speed) <= allowance;
             while takes
+                && refusals.get() < REFUSALS_MAX
                 && copies > 0
                 && let Some((run, purpose)) =
                     late.pop_with(schedule, now, id, |granted| match is_budgeted {
                         true => {
-                            purpose_of(schedule, now, granted, id, (allowance, share)).map(Some)
+                            let found = purpose_of(schedule, now, granted, id, (allowance, share));
+                            refusals.set(refusals.get() + usize::from(found.is_none()));
+                            found.map(Some)
                         }
                         false => Some(None),
                     })
             {
-                copies -= 1;
+                (copies, has_copied) = (copies - 1, true);
                 allowance = allowance - purpose.map_or(Span::ZERO, Purpose::cost);
                 self.speculate(schedule, now, (run, purpose), id, effects);
             }
             // Thousands may be idle while the budget is spent.
-            let is_affordable = |speed| copies > 0 && price.1.on(speed) <= allowance;
+            let is_affordable = |speed| {
+                copies > 0 && refusals.get() < REFUSALS_MAX && price.1.on(speed) <= allowance
+            };
             if stuck.is_empty() && !schedule.fastest_idle(now).is_some_and(is_affordable) {
                 break;
             }
