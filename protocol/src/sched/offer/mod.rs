@@ -140,7 +140,7 @@ impl Offerer {
     /// offer that is due earlier stays so.
     fn next_due(&self, now: Time) -> Time {
         let thunks = self.wanted.ready.values().fold(0, |sum: u32, it| sum.saturating_add(*it));
-        // One of so many workers is likely to become free soon. A lost one has only seconds to return.
+        // One worker of a crowd is likely to become free soon. A lost one has only seconds to return.
         let is_small = thunks.saturating_mul(limits::CROWD) < self.workers;
         let is_new = |it: &ResourceClass| {
             *it != ResourceClass::AWAITED && !self.published.ready.contains_key(it)

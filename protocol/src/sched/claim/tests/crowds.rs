@@ -24,7 +24,7 @@ fn seconds_until_it_leaves(bench: &mut Bench, thunks: u32) -> usize {
 }
 
 #[test]
-fn a_worker_stays_longer_in_a_larger_crowd_but_not_for_ever() {
+fn a_worker_stays_longer_in_a_larger_crowd_but_not_forever() {
     let stays = [100, 400, u32::MAX].map(|it| seconds_until_it_leaves(&mut idle_among(it, 7), 0));
     assert_eq!(stays, [100, 400, 600]);
 }
