@@ -56,7 +56,8 @@ pub(super) enum Shell {
 impl Shell {
     /// Returns the shell for a text.
     pub(super) fn of(text: &[u8], surroundings: &Surroundings) -> Self {
-        let names_socket = SOCKETS.iter().any(|it| contains(text, it));
+        let bare = Vec::from_iter(without_quotes(text));
+        let names_socket = SOCKETS.iter().any(|it| contains(&bare, it));
         let mut scanner = Scanner {
             rest: text,
             surroundings,
@@ -304,10 +305,13 @@ fn inert(byte: u8) -> u8 {
     if b"{},*?[~".contains(&byte) { INERT } else { byte }
 }
 
+fn without_quotes(text: &[u8]) -> impl Iterator<Item = u8> {
+    text.iter().copied().filter(|byte| !b"\"'\\".contains(byte))
+}
+
 /// Returns true if the text after `<` or `>` is a socket or an expansion. Quotes do not keep bash from opening a socket.
 fn may_be_socket(text: &[u8]) -> bool {
-    let target = text.trim_ascii_start().iter().filter(|byte| !b"\"'\\".contains(byte));
-    let start = Vec::from_iter(target.take(SOCKETS[0].len()).copied());
+    let start = Vec::from_iter(without_quotes(text.trim_ascii_start()).take(SOCKETS[0].len()));
     matches!(start[..], [b'$' | b'`', ..]) || SOCKETS.iter().any(|it| start == it.as_bytes())
 }
 
@@ -407,6 +411,7 @@ mod tests {
             "ls ~+ ",
             "ls ~-/x",
             "exec 3<>/dev/tcp/$h/80",
+            "echo > /dev/'tcp'/a/1",
             "for t in /dev/tcp/a/1 /dev/tcp/b/1; do echo > $t; done",
             "t='/dev/udp/a/1'; echo >\"$t\"",
             "a > \"/dev/udp/$h/53\"",
