@@ -303,7 +303,7 @@ section! {
         default: Vec::new(),
         page: [
             "`--repeatable` stands for all programs of a command",
-            "array of names of further [repeatable tools](run.md#grounds-for-reuse)",
+            "array of names of further [repeatable tools](run.md#reasons-for-reuse)",
             "`[]`",
         ],
     }
