@@ -12,13 +12,12 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import time
 from collections import Counter
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 import tomllib
-from accounting import TICKS_PER_S, Accounting
+from accounting import Accounting
 from projects import COMPILERS, System, Unfit, detect
 
 REQUESTER, WORKER = 61001, 61002
@@ -114,23 +113,20 @@ class Lab:
             if self.start(user, command, log).wait(120):
                 raise RuntimeError((PLACE / "logs" / log).read_text())
 
-    def build(self, name: str, prefix: str = "", cpu_s_max: float = float("inf")) -> Build:
+    def build(self, name: str, prefix: str = "") -> Build:
         shutil.rmtree(PROJECT, ignore_errors=True)
         subprocess.run(["cp", "-a", PLACE / "configured", PROJECT], check=True)
         accounting = Accounting(PLACE / f"{name}.accounting")
         process = self.start(REQUESTER, f"cd project; timeout {WALL_S_MAX} {prefix} {self.system.build}", name)
-        while process.poll() is None:
-            if sum(accounting.ticks(REQUESTER).values()) > cpu_s_max * TICKS_PER_S:
-                raise Unfit(f"it needs more than {cpu_s_max:.0f} s")
-            time.sleep(0.5)
+        process.wait()
         ticks = {"requester": accounting.ticks(REQUESTER), "worker": accounting.ticks(WORKER)}
         (PLACE / "logs" / f"{name}.ticks").write_text(json.dumps({who: +it for who, it in ticks.items()}))
         files = {str(path.relative_to(PROJECT)): describe(path) for path in PROJECT.rglob("*")}
         return Build(process.returncode, files, accounting.compilers_s(REQUESTER), accounting.compilers_s(WORKER))
 
-    def judge(self, cpu_s_max: float) -> Verdict:
+    def judge(self) -> Verdict:
         self.configure()
-        plain = self.build("plain", cpu_s_max=cpu_s_max)
+        plain = self.build("plain")
         if plain.status:
             raise Unfit("its plain build fails")
         if plain.here_s < CPU_S_MIN:
@@ -217,7 +213,7 @@ def examine(source: Path, mesh: Path, judge: list[str], script: str | None, logs
 
 if __name__ == "__main__":
     try:
-        verdict = Lab(COMPILERS[sys.argv[1]].variables).judge(float(sys.argv[2]))
+        verdict = Lab(COMPILERS[sys.argv[1]].variables).judge()
     except Unfit as unfit:
         verdict = Verdict("unfit", str(unfit))
     print(json.dumps(asdict(verdict)))

@@ -58,17 +58,12 @@ def detect(source: Path) -> System:
     raise Unfit("it has no known build system")
 
 
-def sources(argument: str) -> str:
-    environment = {**os.environ, "MESH_SOURCES_LISTS": str(TARGET / "survey/apt")}
-    return subprocess.check_output([ROOT / "tests/prepare/sources", argument], env=environment, text=True)
-
-
 def fetch(project: str) -> Path:
     if Path(project).is_dir():
         return Path(project).resolve()
     if not re.fullmatch(r"(debian|crate|pypi):\w[\w.+-]*", project):
         raise Unfit("it is no directory, and not debian:NAME, crate:NAME or pypi:NAME")
-    sources(project)
+    subprocess.run([ROOT / "tests/prepare/sources", project], check=True)
     if not (TARGET / "sources" / project).is_dir():
         raise Unfit("its source cannot be fetched")
     return TARGET / "sources" / project
