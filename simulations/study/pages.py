@@ -12,10 +12,15 @@ def table(head: Sequence[str], rows: Iterable[Sequence[object]]) -> str:
     return "\n".join([lines[0], "|---" * len(head) + "|", *lines[1:]])
 
 
-def write(page: Path, name: str, text: str) -> None:
-    """Replaces what stands between `<!-- generated: NAME -->` and the next `<!-- to here -->`."""
+def with_section(page: Path, name: str, text: str) -> str:
+    """Returns a page with this text between `<!-- generated: NAME -->` and the next `<!-- to here -->`."""
     before, start, rest = page.read_text().partition(f"<!-- generated: {name} -->")
     _, end, after = rest.partition("<!-- to here -->")
     if not end:
         raise ValueError(f"{page} has no generated section {name!r}")
-    page.write_text(f"{before}{start}\n\n{text}\n\n{end}{after}")
+    return f"{before}{start}\n\n{text}\n\n{end}{after}"
+
+
+def write(page: Path, name: str, text: str) -> None:
+    """Replaces a generated section of a page."""
+    page.write_text(with_section(page, name, text))

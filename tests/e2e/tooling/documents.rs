@@ -1,7 +1,8 @@
-//! Checks the documents: the tests that they name, and their links.
+//! Checks the documents: the tests that they name, their links, and the figures of the README.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// Each row of `docs/reference/threats.md` names its tests: a file, and functions in it.
 #[test]
@@ -52,6 +53,13 @@ fn links_between_documents_lead_somewhere() {
         }
     }
     assert!(found > 50, "{found} links");
+}
+
+#[test]
+fn the_readme_and_its_chart_have_the_figures_of_the_page_on_performance() {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("measure/headline");
+    let output = Command::new(script).arg("--check").output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 /// Returns the Markdown files in a directory and below it.
