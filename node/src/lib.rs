@@ -23,6 +23,7 @@ pub mod control;
 mod deadline;
 pub mod doctor;
 pub mod driver;
+mod engines;
 pub mod leasing;
 pub mod listener;
 // Shared with the store, whose fault points fail only in its own tests.

@@ -38,6 +38,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::activity::Activity;
+use crate::engines::Engines;
+use crate::in_place::in_place;
 use crate::leasing::{Leasing, LeasingParts, Oversight, Signer, Verifier};
 use crate::net::identity::{Ed25519, Key};
 use crate::net::membership::Membership;
@@ -131,6 +133,10 @@ impl NodeOptions {
         }
     }
 
+    fn sharing(&self, can_isolate: bool) -> SharingSettings {
+        SharingSettings { slots: self.slots, only_when_idle: self.only_when_idle, can_isolate }
+    }
+
     fn start_engine(&self, store: Store) -> Result<BestEngine, EngineError> {
         // Without an engine, results that the owner wants verified would pass unchecked.
         match self.only_works || self.check_permille > 0 {
@@ -162,7 +168,7 @@ pub enum NodeError {
     #[error(transparent)]
     Store(#[from] mesh_store::StoreError),
     /// No thunk can run on this platform.
-    #[error("this machine cannot run thunks: mesh needs Linux on x86-64 or aarch64")]
+    #[error("this machine cannot run steps: mesh needs Linux on x86-64 or aarch64")]
     Platform,
 }
 
@@ -183,6 +189,7 @@ pub enum NodeEvent {
 #[derive(Clone)]
 pub struct Node {
     store: Store,
+    engines: Arc<Engines>,
     leasing: Leasing,
     transfers: Transfers,
     records: Records,
@@ -231,6 +238,8 @@ impl Node {
             devices: engine.working().map(|it| it.devices().counts(&store)).unwrap_or_default(),
         };
         let (notes, can_isolate) = (notes_on(&engine), engine.working().is_some());
+        let engines = Arc::new(Engines::new(engine, options.sandbox()));
+        let settings = options.sharing(can_isolate);
         raise_open_files();
         let started = swarm::start(
             membership,
@@ -258,7 +267,7 @@ impl Node {
         records.keep_copies(home, handle.clone(), Arc::clone(&network), options.keeps_all)?;
         let parts = LeasingParts {
             store: store.clone(),
-            engine: Arc::new(engine),
+            engine: Arc::<Engines>::clone(&engines),
             network: Arc::clone(&network),
             transfers: transfers.clone(),
             records: Some(records.clone()),
@@ -286,11 +295,6 @@ impl Node {
             testimony,
         };
         let leasing = Leasing::start_with(parts, Some(oversight));
-        let settings = SharingSettings {
-            slots: options.slots,
-            only_when_idle: options.only_when_idle,
-            can_isolate,
-        };
         let owner = SharingController::start(
             settings,
             options.owner,
@@ -316,6 +320,7 @@ impl Node {
         let policies = options.policies;
         let node = Self {
             store,
+            engines,
             leasing,
             transfers,
             records,
@@ -337,6 +342,24 @@ impl Node {
         let (event_sender, node_events) = mpsc::channel(EVENTS_MAX);
         tokio::spawn(node.clone().pump(events, event_sender));
         Ok(StartedNode { node, events: node_events, network: task, notes })
+    }
+
+    /// Applies the quota of the store, and `slots`, `memory_bytes`, `files_bytes`, `only_when_idle`, `owner` and `caps`
+    /// of these options. Running thunks continue with the limits that they have. After an error, nothing has changed.
+    pub async fn set_limits(
+        &self,
+        options: &NodeOptions,
+        quota_bytes: u64,
+    ) -> Result<(), NodeError> {
+        in_place(|| self.engines.set_limits(&options.sandbox()))?;
+        self.store.set_quota_bytes(quota_bytes.min(options.caps.disk_bytes.unwrap_or(u64::MAX)));
+        self.transfers.caps().set(options.caps);
+        self.transfers.room().set_cap(options.caps.disk_bytes);
+        let can_isolate = self.engines.can_isolate();
+        let slots = if can_isolate { options.slots.max(cores()) } else { 0 };
+        self.leasing.resize(slots, options.memory_bytes / (1024 * 1024)).await;
+        self.owner.set(options.sharing(can_isolate), options.owner.clone()).await;
+        Ok(())
     }
 
     /// Returns the store.
@@ -543,12 +566,12 @@ pub fn raise_open_files() -> Rlimit {
 fn notes_on(engine: &BestEngine) -> Vec<String> {
     let chosen = engine.isolation().filter(|it| *it != Isolation::Sandbox);
     let chosen =
-        chosen.map(|it| format!("thunks run with the isolation `{it}` instead of `sandbox`"));
+        chosen.map(|it| format!("steps run with the isolation `{it}` instead of `sandbox`"));
     let devices = engine.working().into_iter().flat_map(|it| it.devices().notes.iter().cloned());
     let weak = engine.isolation().filter(|it| *it < Isolation::Container);
     let weak = weak.map(|it| {
         let weaker = if it > Isolation::Mapped { " or mapped" } else { "" };
-        format!("only members that have joined with --min-isolation {it}{weaker} send thunks here")
+        format!("only members that have joined with --min-isolation {it}{weaker} send steps here")
     });
     engine.fallback_note().or(chosen).into_iter().chain(weak).chain(devices).collect()
 }

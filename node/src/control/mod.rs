@@ -44,7 +44,9 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-pub use serve::{NodeNotice, ServeError, ServeOptions, serve, serve_describing, with_home_locked};
+pub use serve::{
+    NodeNotice, ServeError, ServeOptions, serve, serve_beside, serve_describing, with_home_locked,
+};
 pub use session::BuildSession;
 pub use shutdown::{EndReason, Lifetime};
 pub use status::{LeaseCounts, NodeStatus, PeerStatus, RecordCounts};

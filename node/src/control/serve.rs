@@ -153,7 +153,18 @@ pub async fn serve_describing(
     options: ServeOptions,
     describe: Describe,
     prepare: impl FnOnce(&Path) -> Result<Option<Membership>, MembershipError>,
+    notify: impl FnMut(NodeNotice),
+) -> Result<(), ServeError> {
+    serve_beside(options, describe, prepare, notify, |_| async {}).await
+}
+
+/// Like [`serve_describing`], with a task that runs beside the node until that ends.
+pub async fn serve_beside<F: Future<Output = ()> + Send + 'static>(
+    options: ServeOptions,
+    describe: Describe,
+    prepare: impl FnOnce(&Path) -> Result<Option<Membership>, MembershipError>,
     mut notify: impl FnMut(NodeNotice),
+    task: impl FnOnce(Node) -> F,
 ) -> Result<(), ServeError> {
     let ServeOptions { home, quota_bytes, node, lifetime, metrics } = options;
     let (stop, stopped) = mpsc::channel(1);
@@ -191,6 +202,7 @@ pub async fn serve_describing(
     let at = metrics.as_ref().map(|(at, _)| *at);
     tasks.spawn(answer(listener, started.node.clone(), at, stop));
     tasks.spawn(activity::sample_on_demand(started.node.clone(), describe));
+    tasks.spawn(task(started.node.clone()));
     tasks.spawn(store_renewal::serve(started.node.clone()));
     tasks.spawn(records::copies::serve(
         started.node.records().clone(),

@@ -146,7 +146,16 @@ impl LeasingLoop {
         let (file, history) = RunTimesFile::open(workstation.home.join(RUN_TIMES_FILE));
         self.run_times = Some(file);
         self.lease(lease::Input::History(Box::new(history)));
-        self.meter = workstation.has_idle_guests.then(CoreMeter::new);
+        self.set_idle_guests(workstation.has_idle_guests);
+    }
+
+    fn set_idle_guests(&mut self, has_idle_guests: bool) {
+        if has_idle_guests {
+            self.meter.get_or_insert_with(CoreMeter::new);
+        } else if self.meter.take().is_some() {
+            self.free_slots = u32::MAX;
+            self.pass_on_free_slots();
+        }
     }
 
     pub(super) async fn serve(mut self, mut inbox: mpsc::Receiver<LeasingMessage>) {
@@ -244,6 +253,11 @@ impl LeasingLoop {
             }
             LeasingMessage::ReleaseWorkers => {}
             LeasingMessage::Slots(slots) => self.slots = slots,
+            LeasingMessage::Resize(slots, memory_mib) => {
+                self.slots = slots;
+                self.member.resize(slots, memory_mib);
+            }
+            LeasingMessage::IdleGuests(has_idle_guests) => self.set_idle_guests(has_idle_guests),
             LeasingMessage::SharedSlots(slots) => self.shared_slots = slots,
             LeasingMessage::Guests(treatment) => self.treat_guests(treatment),
             LeasingMessage::Weights(weights) => self.claim(claim::Input::Weights(weights)),

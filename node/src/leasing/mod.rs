@@ -238,6 +238,9 @@ pub(crate) enum LeasingMessage {
     Workstation(Workstation),
     ReleaseWorkers,
     Slots(u32),
+    /// The number of slots, and the memory in MiB.
+    Resize(u32, u64),
+    IdleGuests(bool),
     SharedSlots(u32),
     Guests(Treatment),
     Weights(BTreeMap<PeerId, u32>),
@@ -345,6 +348,16 @@ impl Leasing {
     /// Sets the number of cores that may be in use. Running thunks continue.
     pub async fn set_slots(&self, slots: u32) {
         self.send(LeasingMessage::Slots(slots)).await;
+    }
+
+    /// Like [`Leasing::set_slots`], and changes the capabilities of this machine too.
+    pub(crate) async fn resize(&self, slots: u32, memory_mib: u64) {
+        self.send(LeasingMessage::Resize(slots, memory_mib)).await;
+    }
+
+    /// Changes [`Workstation::has_idle_guests`].
+    pub(crate) async fn set_idle_guests(&self, has_idle_guests: bool) {
+        self.send(LeasingMessage::IdleGuests(has_idle_guests)).await;
     }
 
     /// Sets the number of cores that others' work may use; initially, all. Running thunks continue.

@@ -6,6 +6,7 @@ mod desktop;
 mod monitor;
 mod week;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub use self::monitor::Monitor;
+pub use self::week::minute as minute_of_week;
 use crate::in_place::in_place;
 use crate::leasing::{Leasing, Workstation};
 use crate::net::identity::{Replace, remove_unfinished_in, write_private};
@@ -87,7 +89,6 @@ struct SharingState {
     /// Last published reason for sharing nothing.
     limit: watch::Sender<Option<SharingLimit>>,
     began: Instant,
-    options: OwnerOptions,
     pause_file: PathBuf,
     leasing: Leasing,
     store: Store,
@@ -96,6 +97,8 @@ struct SharingState {
 
 struct Policy {
     owner: Owner,
+    options: OwnerOptions,
+    only_when_idle: bool,
     /// End of the pause, in seconds since 1970: 0 without one, and `u64::MAX` if it has no end.
     paused_until_s: u64,
     treatment: Treatment,
@@ -118,9 +121,10 @@ impl SharingController {
         let has_idle_guests = options.has_idle_guests || settings.only_when_idle;
         leasing.settle_on(Workstation { home: home.to_owned(), has_idle_guests });
         let pause_file = directory.join(PAUSE_FILE);
-        let is_watchful = settings.only_when_idle || options.hours != Hours::always();
         let policy = Policy {
             owner: Owner::new(settings).with_grace(options.freeze_grace),
+            options,
+            only_when_idle: settings.only_when_idle,
             paused_until_s: read_pause(&pause_file),
             treatment: Treatment::Run,
         };
@@ -129,7 +133,6 @@ impl SharingController {
             applying: tokio::sync::Mutex::default(),
             limit: watch::Sender::new(None),
             began: Instant::now(),
-            options,
             pause_file,
             leasing,
             store,
@@ -139,8 +142,14 @@ impl SharingController {
         controller.decide();
         let watched = Arc::downgrade(&controller.0);
         tokio::spawn(async move {
-            let mut monitor = settings.only_when_idle.then(Monitor::new);
+            let mut monitor = None::<Monitor>;
             while let Some(controller) = watched.upgrade().map(Self) {
+                let (only_when_idle, has_hours) = {
+                    let policy = controller.0.policy.lock();
+                    (policy.only_when_idle, policy.options.hours != Hours::always())
+                };
+                let is_watchful = only_when_idle || has_hours;
+                monitor = only_when_idle.then(|| monitor.unwrap_or_default());
                 controller.measure(monitor.as_mut());
                 controller.apply().await;
                 drop(controller);
@@ -148,6 +157,24 @@ impl SharingController {
             }
         });
         controller
+    }
+
+    /// Applies other choices of the owner.
+    pub(crate) async fn set(&self, settings: SharingSettings, options: OwnerOptions) {
+        self.0.leasing.set_idle_guests(options.has_idle_guests || settings.only_when_idle).await;
+        {
+            let policy = &mut *self.0.policy.lock();
+            policy.owner.update_settings(settings, options.freeze_grace);
+            (policy.options, policy.only_when_idle) = (options, settings.only_when_idle);
+        }
+        self.apply().await;
+        if !self.shares_by_credit() {
+            self.0.leasing.set_weights(BTreeMap::new()).await;
+        }
+    }
+
+    fn shares_by_credit(&self) -> bool {
+        self.0.policy.lock().options.shares_by_credit
     }
 
     /// Pauses sharing, or resumes it.
@@ -182,7 +209,8 @@ impl SharingController {
 
     /// Returns the reason with its details.
     pub fn rest(&self) -> Option<Rest> {
-        let (policy, hours) = (self.0.policy.lock(), &self.0.options.hours);
+        let policy = self.0.policy.lock();
+        let hours = &policy.options.hours;
         let reason = policy.owner.shared_slots().1?;
         let (activity, quiet) = policy.owner.waits_for(self.now());
         let (detail, until_s) = match reason {
@@ -226,9 +254,9 @@ impl SharingController {
 
     /// Passes the time to the policy, and returns its decisions.
     fn decide(&self) -> (u32, Option<SharingLimit>, Treatment) {
-        let hours = &self.0.options.hours;
-        let is_within = *hours == Hours::always() || hours.wait_minutes(week::minute(now_s())) == 0;
         let policy = &mut *self.0.policy.lock();
+        let hours = &policy.options.hours;
+        let is_within = *hours == Hours::always() || hours.wait_minutes(week::minute(now_s())) == 0;
         policy.owner.pause(now_s() < policy.paused_until_s);
         policy.owner.update_hours(is_within);
         policy.treatment = policy.owner.treat_guests(self.now());
@@ -241,7 +269,7 @@ impl SharingController {
         let (slots, reason, treatment) = self.decide();
         leasing.set_shared_slots(slots).await;
         leasing.treat_guests(treatment).await;
-        if self.0.options.shares_by_credit {
+        if self.shares_by_credit() {
             leasing.set_weights(leasing.credit().ledger().weights(now_s())).await;
         }
         if self.0.limit.send_if_modified(|limit| std::mem::replace(limit, reason) != reason) {

@@ -37,46 +37,62 @@ pub struct CapOptions {
     pub disk_bytes: Option<u64>,
 }
 
-/// Allowance of all streams in one direction.
-struct Lane {
-    meter: Meter,
-    step_bytes: usize,
+/// Allowance of all streams in one direction, with its rate; `None` if there is no limit.
+#[derive(Default)]
+struct Lane(Mutex<Option<(Meter, u64)>>);
+
+impl Lane {
+    fn set_rate(&self, rate: Option<u64>) {
+        if self.rate() != rate {
+            *self.0.lock() = rate.map(|rate| (Meter::new(rate), rate));
+        }
+    }
+
+    fn rate(&self) -> Option<u64> {
+        self.0.lock().as_ref().map(|(_, rate)| *rate)
+    }
+
+    /// Counts bytes, and returns the time until which their stream must pause.
+    fn charge(&self, bytes: usize, now: Instant) -> Instant {
+        self.0.lock().as_ref().map_or(now, |(meter, _)| meter.charge(bytes, now))
+    }
 }
 
 /// The caps of a node; clones share them.
 #[derive(Clone, Default)]
 pub(crate) struct Caps {
-    download: Option<Arc<Lane>>,
-    upload: Option<Arc<Lane>>,
-    pub(super) disk_bytes: Option<u64>,
+    download: Arc<Lane>,
+    upload: Arc<Lane>,
+    disk_bytes: Arc<Mutex<Option<u64>>>,
     /// Members with a claim on this node. Their claim streams own the references.
     workers: Arc<Mutex<BTreeMap<PeerId, Weak<()>>>>,
 }
 
 impl Caps {
     pub(crate) fn new(options: CapOptions) -> Self {
-        let lane = |rate: u64| {
-            let step_bytes = usize::try_from(rate / STEPS_PER_S).unwrap_or(usize::MAX).max(1);
-            Arc::new(Lane { meter: Meter::new(rate), step_bytes })
-        };
-        Self {
-            download: options.download_bytes_per_s.map(lane),
-            upload: options.upload_bytes_per_s.map(lane),
-            disk_bytes: options.disk_bytes,
-            workers: Arc::default(),
-        }
+        let caps = Self::default();
+        caps.set(options);
+        caps
+    }
+
+    /// Changes the caps, also for the streams that are open.
+    pub(crate) fn set(&self, options: CapOptions) {
+        self.download.set_rate(options.download_bytes_per_s);
+        self.upload.set_rate(options.upload_bytes_per_s);
+        *self.disk_bytes.lock() = options.disk_bytes;
+    }
+
+    pub(super) fn disk_bytes(&self) -> Option<u64> {
+        *self.disk_bytes.lock()
     }
 
     /// Applies the caps to the streams that this node opens.
     pub(crate) fn network(&self, network: Arc<dyn Network>) -> Arc<dyn Network> {
-        if self.has_rates() { Arc::new(CappedNetwork(network, self.clone())) } else { network }
+        Arc::new(CappedNetwork(network, self.clone()))
     }
 
     /// Applies the caps to a stream that a member has opened.
     pub(crate) fn incoming(&self, peer: PeerId, service: Service, stream: BoxStream) -> BoxStream {
-        if !self.has_rates() {
-            return stream;
-        }
         let mut stream = self.stream(peer, service, stream);
         if service == Service::Claim {
             let mut workers = self.workers.lock();
@@ -90,9 +106,9 @@ impl Caps {
 
     /// Waits until all bytes so far are within the rates.
     pub(crate) async fn settle(&self) {
-        for lane in self.download.iter().chain(&self.upload) {
+        for lane in [&self.download, &self.upload] {
             let now = Instant::now();
-            let until = lane.meter.charge(0, now);
+            let until = lane.charge(0, now);
             if now < until {
                 tokio::time::sleep_until(until).await;
             }
@@ -105,18 +121,14 @@ impl Caps {
         bytes: &mut u64,
         names: impl IntoIterator<Item = &'a ValueName>,
     ) -> Result<(), FetchError> {
-        let Some(most) = self.disk_bytes else { return Ok(()) };
+        let Some(most) = self.disk_bytes() else { return Ok(()) };
         *bytes = names.into_iter().fold(*bytes, |sum, it| sum.saturating_add(it.digest().length));
         if *bytes > most { Err(FetchError::OverDiskCap(most)) } else { Ok(()) }
     }
 
-    fn has_rates(&self) -> bool {
-        self.download.is_some() || self.upload.is_some()
-    }
-
     fn stream(&self, peer: PeerId, service: Service, stream: BoxStream) -> CappedStream {
-        let direction = |lane: &Option<Arc<Lane>>| Direction {
-            lane: lane.clone(),
+        let direction = |lane: &Arc<Lane>| Direction {
+            lane: Arc::clone(lane),
             may_pause: service != Service::Claim,
             pause: None,
         };
@@ -145,7 +157,7 @@ impl Network for CappedNetwork {
 }
 
 struct Direction {
-    lane: Option<Arc<Lane>>,
+    lane: Arc<Lane>,
     may_pause: bool,
     pause: Option<Pin<Box<Sleep>>>,
 }
@@ -157,13 +169,13 @@ impl Direction {
             ready!(pause.as_mut().poll(context));
             self.pause = None;
         }
-        Poll::Ready(self.lane.as_ref().map_or(usize::MAX, |lane| lane.step_bytes))
+        let step = self.lane.rate().and_then(|rate| usize::try_from(rate / STEPS_PER_S).ok());
+        Poll::Ready(step.unwrap_or(usize::MAX).max(1))
     }
 
     fn charge(&mut self, bytes: usize) {
-        let Some(lane) = &self.lane else { return };
         let now = Instant::now();
-        let until = lane.meter.charge(bytes, now).min(now + PAUSE_MAX);
+        let until = self.lane.charge(bytes, now).min(now + PAUSE_MAX);
         if self.may_pause && now < until {
             self.pause = Some(Box::pin(tokio::time::sleep_until(until)));
         }
@@ -191,7 +203,7 @@ impl AsyncRead for CappedStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.is_exempt() {
+        if self.read.lane.rate().is_none() || self.is_exempt() {
             return Pin::new(&mut self.stream).poll_read(context, buffer);
         }
         let most = ready!(self.read.poll_step(context)).min(buffer.remaining());
@@ -210,7 +222,7 @@ impl AsyncWrite for CappedStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if self.is_exempt() {
+        if self.write.lane.rate().is_none() || self.is_exempt() {
             return Pin::new(&mut self.stream).poll_write(context, bytes);
         }
         let most = ready!(self.write.poll_step(context)).min(bytes.len());
@@ -266,6 +278,16 @@ mod tests {
         let mut received = vec![0; 600_000];
         assert_eq!(seconds(stream(Service::Transfer).read_exact(&mut received)).await, 3.0);
         assert!(received.iter().all(|byte| *byte == 7));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_changed_rate_applies_to_open_streams() {
+        let caps = Caps::default();
+        let [first, second] = [(); 2].map(|()| caps.incoming(MEMBER, Service::Transfer, endless()));
+        caps.set(CapOptions { upload_bytes_per_s: Some(100_000), ..CapOptions::default() });
+        assert_eq!(seconds(send(first)).await, 5.0);
+        caps.set(CapOptions::default());
+        assert_eq!(seconds(send(second)).await, 0.0);
     }
 
     #[tokio::test(start_paused = true)]

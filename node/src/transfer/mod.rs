@@ -187,7 +187,7 @@ impl Transfers {
         let traffic = Arc::new(traffic::Ledger::default());
         let suspects = Arc::new(suspects::Suspects::default());
         let in_flight = Arc::default();
-        let room = Arc::new(Room::new(store.clone(), caps.disk_bytes));
+        let room = Arc::new(Room::new(store.clone(), caps.disk_bytes()));
         let server = serve::Server::new(
             store.clone(),
             Arc::clone(&room),

@@ -57,8 +57,8 @@ pub(super) type Reservation = Arc<BTreeSet<ValueName>>;
 /// The room in one node's store.
 pub(crate) struct Room {
     store: Store,
-    /// The owner's cap, or the quota of the store if that is less. Without a cap, no lease waits.
-    cap_bytes: Option<u64>,
+    /// The owner's cap. Without one, no lease waits.
+    cap_bytes: Mutex<Option<u64>>,
     /// Lets one lease at a time try to make room, in the order of their arrival.
     turn: tokio::sync::Mutex<()>,
     state: Mutex<State>,
@@ -83,8 +83,17 @@ impl State {
 
 impl Room {
     pub(crate) fn new(store: Store, cap_bytes: Option<u64>) -> Self {
-        let cap_bytes = cap_bytes.map(|bytes| bytes.min(store.quota_bytes()));
+        let cap_bytes = Mutex::new(cap_bytes);
         Self { store, cap_bytes, turn: tokio::sync::Mutex::default(), state: Mutex::default() }
+    }
+
+    pub(crate) fn set_cap(&self, cap_bytes: Option<u64>) {
+        *self.cap_bytes.lock() = cap_bytes;
+    }
+
+    /// Returns the cap, or the quota of the store if that is less.
+    fn cap_bytes(&self) -> Option<u64> {
+        self.cap_bytes.lock().map(|bytes| bytes.min(self.store.quota_bytes()))
     }
 
     /// Retains the objects of some work until its last reference is dropped. Must be called before they are looked up.
@@ -130,7 +139,7 @@ impl Room {
         self: &Arc<Self>,
         names: impl IntoIterator<Item = &ValueName>,
     ) -> Result<Option<Reservation>, FetchError> {
-        let Some(cap_bytes) = self.cap_bytes else { return Ok(None) };
+        let Some(cap_bytes) = self.cap_bytes() else { return Ok(None) };
         let wanted: Reservation = Arc::new(names.into_iter().copied().collect());
         let (mut turn, mut since) = (None, Instant::now());
         loop {

@@ -185,6 +185,15 @@ impl Owner {
         Self { grace, ..self }
     }
 
+    /// Applies other settings. The owner counts as present when `only_when_idle` begins, as at the start.
+    pub fn update_settings(&mut self, settings: SharingSettings, grace: Span) {
+        if settings.only_when_idle != self.settings.only_when_idle {
+            let Self { paused, is_disk_full, is_outside_hours, .. } = *self;
+            *self = Self { paused, is_disk_full, is_outside_hours, ..Self::new(settings) };
+        }
+        (self.settings, self.grace) = (settings, grace);
+    }
+
     /// Stops sharing while the time is outside the owner's hours.
     pub fn update_hours(&mut self, is_within: bool) {
         self.is_outside_hours = !is_within;

@@ -58,7 +58,7 @@ const LOOK: Duration = Duration::from_millis(50);
 /// Bytes that this process has added since it last stored its count.
 #[derive(Debug)]
 pub(crate) struct Growth {
-    quota_bytes: u64,
+    quota_bytes: AtomicU64,
     added: AtomicU64,
     /// Size and time of the last write for which there was no space.
     failed: Mutex<Option<(u64, Instant)>>,
@@ -70,7 +70,7 @@ pub(crate) struct Growth {
 impl Growth {
     pub(crate) fn new(quota_bytes: u64) -> Self {
         let (added, failed, requests, ended) = Default::default();
-        Self { quota_bytes, added, failed, requests, ended }
+        Self { quota_bytes: quota_bytes.into(), added, failed, requests, ended }
     }
 
     /// Counts a file of this length that was added to the store.
@@ -100,7 +100,7 @@ impl Growth {
     }
 
     fn step(&self) -> u64 {
-        (self.quota_bytes / 16).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX)
+        (self.quota_bytes.load(Ordering::Relaxed) / 16).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX)
     }
 
     fn is_due(&self) -> bool {
@@ -169,6 +169,18 @@ impl Usage {
 }
 
 impl Store {
+    /// Returns the quota, in bytes.
+    pub fn quota_bytes(&self) -> u64 {
+        self.inner().blobs.growth.quota_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Changes the quota for this process, and starts a collection if the store exceeds it.
+    pub fn set_quota_bytes(&self, bytes: u64) {
+        if self.inner().blobs.growth.quota_bytes.swap(bytes, Ordering::Relaxed) > bytes {
+            self.collect_in_background();
+        }
+    }
+
     /// Checks the total if this process has added many bytes, and collects if necessary. Also keeps the durable mark recent.
     pub(crate) fn check_growth(&self) {
         self.inner().committer.renew_mark();

@@ -49,7 +49,6 @@ pub(crate) struct StoreInner {
     pub(crate) committer: Arc<Committer>,
     pub(crate) complete_trees: CompleteTrees,
     pub(crate) notices: Arc<Notices>,
-    pub(crate) quota_bytes: u64,
     accepts_unconfirmed: parking_lot::Mutex<fn() -> bool>,
     has_found_unconfirmed: AtomicBool,
     // The last field, because the session must outlive everything above.
@@ -105,7 +104,6 @@ impl Store {
             committer,
             complete_trees: CompleteTrees::default(),
             notices,
-            quota_bytes: options.quota_bytes,
             accepts_unconfirmed: parking_lot::Mutex::new(|| false),
             has_found_unconfirmed: AtomicBool::new(false),
             session,
@@ -119,11 +117,6 @@ impl Store {
     /// Returns the directory of the store.
     pub fn root(&self) -> &Path {
         self.0.layout.root()
-    }
-
-    /// Returns the quota with which the store was opened, in bytes.
-    pub fn quota_bytes(&self) -> u64 {
-        self.0.quota_bytes
     }
 
     /// Returns notices about side effects since the last call.

@@ -83,8 +83,8 @@ struct Kind {
     permits: Arc<Semaphore>,
 }
 
-/// The devices of this machine.
-#[derive(Default)]
+/// The devices of this machine. Clones share them.
+#[derive(Clone, Default)]
 pub struct DevicePool {
     kinds: BTreeMap<String, Arc<Kind>>,
     /// Files of the host that jobs may get.

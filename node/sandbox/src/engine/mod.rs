@@ -119,6 +119,8 @@ struct EngineState {
     launcher: LauncherHandle,
     /// Launcher of guests, if they have idle priority.
     idle_launcher: Option<LauncherHandle>,
+    /// True if the kernel enforces that priority.
+    lowers_guests: bool,
     guests: Arc<Guests>,
     resting: Resting,
     isolation: Isolation,
@@ -158,14 +160,29 @@ impl SandboxEngine {
         Self::start_or_explain(store, options).map_err(|failure| failure.error)
     }
 
+    /// Starts an engine with other limits. It has the isolation of this one, and shares its devices.
+    pub fn successor(&self, options: SandboxOptions) -> Result<Self, EngineError> {
+        let options = SandboxOptions { engine: EngineChoice::Only(self.0.isolation), ..options };
+        Self::start_with(self.0.store.inner().clone(), options, self.0.devices.clone())
+            .map_err(|failure| failure.error)
+    }
+
     fn start_or_explain(store: Store, options: SandboxOptions) -> Result<Self, StartFailure> {
+        let devices = DevicePool::read(&options.device_directories);
+        Self::start_with(store, options, devices)
+    }
+
+    fn start_with(
+        store: Store,
+        options: SandboxOptions,
+        mut devices: DevicePool,
+    ) -> Result<Self, StartFailure> {
         let root = store.root();
         let Some(root) = root.to_str() else {
             let text = format!("use a store at {}: its path is not UTF-8", root.display());
             return Err(EngineError::Start(BoxError::from(text)).into());
         };
         let SandboxOptions { control_groups, files_bytes, memory_bytes, nice, ready, .. } = options;
-        let mut devices = DevicePool::read(&options.device_directories);
         let config = |isolation| LauncherConfig {
             store: root.to_owned(),
             control_groups,
@@ -182,10 +199,12 @@ impl SandboxEngine {
         let start = |isolation| {
             LauncherHandle::start(&config(isolation)).map(|started| (isolation, started))
         };
-        let ((isolation, (launcher, control_groups)), sandbox_failure) =
-            first_working(&options, start)?;
+        let ((isolation, (launcher, facts)), sandbox_failure) = first_working(&options, start)?;
         let guests = Arc::new(Guests::default());
-        let idle_config = LauncherConfig { is_idle: true, is_tried: false, ..config(isolation) };
+        // The kernel knows nothing of a supplied load, and would starve guests beside any real one.
+        let lowers_guests = crate::proc::supplied_load().is_none();
+        let idle_config =
+            LauncherConfig { is_idle: lowers_guests, is_tried: false, ..config(isolation) };
         // A temporary worker has no owner to give way to, and its platform may lack what watching guests needs.
         let has_idle_guests = options.has_idle_guests && isolation != Isolation::Mapped;
         let idle_launcher =
@@ -195,13 +214,17 @@ impl SandboxEngine {
                 .notes
                 .insert("devices are ignored, because only sandboxes can have them".to_owned());
         }
-        let store = CachedStore::new(store);
+        let mut store = CachedStore::new(store);
+        if facts.has_foreign_owner {
+            store.room_for_owned_copies = files_bytes.min(memory_bytes.unwrap_or(u64::MAX));
+        }
         Ok(Self(Arc::new(EngineState {
             store,
             options,
-            control_groups,
+            control_groups: facts.control_groups,
             launcher,
             idle_launcher,
+            lowers_guests,
             guests,
             resting: Resting::default(),
             isolation,
@@ -324,8 +347,12 @@ fn start_for_guests(
     guests: &Arc<Guests>,
 ) -> Result<LauncherHandle, EngineError> {
     let (launcher, _) = LauncherHandle::start(config)?;
-    let (guests, pid) = (Arc::clone(guests), launcher.pid);
-    std::thread::Builder::new().name("mesh-guests".to_owned()).spawn(move || guests.watch(pid))?;
+    if config.is_idle {
+        let (guests, pid) = (Arc::clone(guests), launcher.pid);
+        std::thread::Builder::new()
+            .name("mesh-guests".to_owned())
+            .spawn(move || guests.watch(pid))?;
+    }
     Ok(launcher)
 }
 
@@ -362,8 +389,8 @@ fn launch(
     }
     let idle_launcher = state.idle_launcher.as_ref().filter(|_| job.is_guest);
     let launcher = idle_launcher.unwrap_or(&state.launcher);
-    let spec =
-        spec::prepare(&job.thunk, &state.store, &state.options, devices, idle_launcher.is_some())?;
+    let is_idle = idle_launcher.is_some() && state.lowers_guests;
+    let spec = spec::prepare(&job.thunk, &state.store, &state.options, devices, is_idle)?;
     let guest = job.is_guest.then(|| state.guests.admit()).transpose().map_err(system)?;
     let send = |fds: &[BorrowedFd<'_>]| {
         let pipes = job.pipes.iter().flat_map(|pipes| pipes.iter().map(AsFd::as_fd));
@@ -388,14 +415,14 @@ impl LauncherHandle {
         }
     }
 
-    fn start(config: &LauncherConfig) -> Result<(Self, Vec<String>), EngineError> {
+    fn start(config: &LauncherConfig) -> Result<(Self, ipc::LauncherFacts), EngineError> {
         let (near, far) = ipc::socket_pair().map_err(system)?;
         let (pid, monitor) = spawn_launcher(far)?;
         ipc::send(&near, config, &[]).map_err(|_| EngineError::Died)?;
         let reply = ipc::receive::<LauncherReply>(&near).map_err(system)?;
         let launcher = Self { pid, control: near, monitor: Mutex::new(Some(monitor)) };
         match reply {
-            Some((LauncherReply::Yes { control_groups }, _)) => Ok((launcher, control_groups)),
+            Some((LauncherReply::Yes(facts), _)) => Ok((launcher, facts)),
             Some((LauncherReply::No(error), _)) => Err(EngineError::Start(error.into())),
             None => Err(EngineError::Start("run the launcher: it ended without a reply".into())),
         }

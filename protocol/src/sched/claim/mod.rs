@@ -202,6 +202,10 @@ impl Claims {
         streams.map(|stream| (stream.peer, stream.leases.len(), stream.running_cores))
     }
 
+    pub(super) fn capabilities_mut(&mut self) -> &mut Capabilities {
+        &mut self.me
+    }
+
     /// Applies one input and appends its effects.
     pub fn handle(&mut self, now: Time, input: Input, effects: &mut Vec<Effect>) {
         match input {

@@ -392,6 +392,11 @@ impl Leases {
         }
     }
 
+    pub(super) fn capabilities_mut(&mut self) -> Option<&mut Capabilities> {
+        self.idle.invalidate();
+        Some(&mut self.schedule.table.claimant_mut(ClaimantId::Own)?.capabilities)
+    }
+
     /// Applies one input and appends its effects.
     pub fn handle(&mut self, now: Time, input: Input, effects: &mut Vec<Effect>) {
         self.idle.skip_checks(&self.schedule, now + Span::from_us(1));

@@ -188,6 +188,15 @@ impl Member {
         (self.leases().map_or(0, Leases::own_cores), self.claims.running_cores())
     }
 
+    /// Changes the size of this machine. Requesters learn it with the next claim stream. The number of cores only grows,
+    /// because waiting leases may need them; [`Input::Share`] limits their use.
+    pub fn resize(&mut self, cores: u32, memory_mib: u64) {
+        let own = self.requester.as_mut().and_then(|it| it.leases.capabilities_mut());
+        for machine in own.into_iter().chain([self.claims.capabilities_mut()]) {
+            (machine.cores, machine.memory_mib) = (machine.cores.max(cores), memory_mib);
+        }
+    }
+
     /// Applies one input and appends its effects.
     pub fn handle(&mut self, now: Time, input: Input, effects: &mut Vec<Effect>) {
         let before = self.busy();
