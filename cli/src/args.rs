@@ -11,6 +11,7 @@ mod forget;
 mod function;
 mod gc;
 mod get;
+pub(crate) mod hints;
 mod image;
 mod init;
 mod invite;
@@ -33,6 +34,7 @@ mod sim;
 pub(crate) mod spelling;
 mod store;
 mod submit;
+mod synonyms;
 mod test;
 mod thunk;
 mod toolchain;
@@ -42,11 +44,12 @@ mod work;
 mod xargs;
 
 use std::borrow::Cow;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 pub(crate) use build::{BuildArgs, InferArgs, MakeArgs};
 pub(crate) use burst::{Budget, BurstArgs, Target};
-use clap::{Args as ClapArgs, Parser, Subcommand};
+use clap::{Args as ClapArgs, CommandFactory, FromArgMatches, Parser, Subcommand};
 pub(crate) use completions::CompletionsArgs;
 pub(crate) use config::{ConfigCheckArgs, ConfigCommand};
 pub(crate) use dashboard::DashboardArgs;
@@ -83,14 +86,14 @@ pub(crate) use submit::{CancelArgs, ResultArgs, SubmitArgs};
 pub(crate) use test::TestArgs;
 pub(crate) use thunk::{ThunkCommand, ThunkCreateArgs, ThunkGraphArgs, ThunkShowArgs};
 pub(crate) use toolchain::{ToolchainCommand, ToolchainExportArgs, ToolchainImportArgs};
-pub(crate) use values::{PERCENT_MAX, SLOTS, is_stream, parse_size, parse_span};
+pub(crate) use values::{PERCENT_MAX, SLOTS, is_stream, multiaddress, parse_size, parse_span};
 pub(crate) use withdraw::WithdrawArgs;
 pub(crate) use work::WorkArgs;
 pub(crate) use xargs::XargsArgs;
 
-/// Run builds and other commands on the idle machines of a team, and reuse stored results
+/// Run builds and other commands on the idle machines of a team, and cache their results
 ///
-/// A thunk is one step of work with all its inputs, such as a compile. It runs in a sandbox, on this machine
+/// A step is one piece of work with all its inputs, such as a compile. It runs in a sandbox, on this machine
 /// or on another member of the mesh. A member is a machine that has joined the mesh, and its node is the `mesh
 /// join` that runs on it.
 ///
@@ -108,7 +111,7 @@ pub(crate) use xargs::XargsArgs;
 #[command(after_help = "Examples:
   mesh make -j4                   run make with cached, distributed compiles
   mesh ninja -C build             the same for ninja, cmake, meson and cargo
-  make CC='mesh cc'               the same for single calls of a compiler
+  make CC='mesh cc'               the same for one compiler, as with ccache
   mesh init --invite              create a mesh, start its node, and print a ticket
   mesh join TICKET                join the mesh on another machine")]
 pub(crate) struct Args {
@@ -122,46 +125,58 @@ pub(crate) struct Args {
     pub(crate) command: Command,
 }
 
+/// Returns the definition of the command line, with the short forms.
+pub(crate) fn definition() -> clap::Command {
+    Args::command().subcommands(spelling::short_forms())
+}
+
+/// Parses a command line.
+pub(crate) fn parse(words: &[OsString]) -> Result<Args, clap::Error> {
+    Args::from_arg_matches_mut(&mut definition().try_get_matches_from(spelling::expanded(words))?)
+}
+
 // Building the options of all commands would take a tenth of the time of a remembered `mesh run`.
 #[derive(Subcommand, Debug)]
 #[command(defer = true)]
 pub(crate) enum Command {
-    /// Run make, with cached and distributed compiler, linker and archiver calls. All options go to make; for
-    /// options of mesh, use `mesh build [OPTIONS] -- make`
+    /// Run make, with cached and distributed compiles and links
+    ///
+    /// All options go to make; for options of mesh, use `mesh build [OPTIONS] -- make`
     #[command(disable_help_flag = true, after_help = "Example:\n  mesh make -j4 all")]
     Make(MakeArgs),
-    /// Run a build command, with cached and distributed compiler, linker and archiver calls
+    /// Run a build command, with cached and distributed compiles and links
     ///
-    /// Each of these calls becomes a thunk, which does not run again if its result is stored. The call returns
-    /// before its tool has run, and leaves placeholders for the outputs. A placeholder is a small file that
-    /// stands for an output until its thunk has run. A program that opens a placeholder waits for the real
+    /// Each run of a compiler, linker or archiver is a step, which does not run again if its result is cached.
+    /// The build continues before the step has run, with placeholders for the outputs. A placeholder is a small file that
+    /// stands for an output until its step has run. A program that opens a placeholder waits for the real
     /// file. When the build has ended, no placeholders remain, except with --targets-only. Files, errors and
     /// exit status are the same as without mesh.
     ///
-    /// Thunks run in parallel even if make has no -j. --slots limits how many cores of this machine they use,
+    /// Steps run in parallel even if make has no -j. --slots limits how many cores of this machine they use,
     /// and -j lets make run its other commands in parallel too, on the same cores.
     ///
-    /// If mesh does not know a tool or an option, the call stays on this machine and runs without mesh. The
-    /// last line of the output counts these local calls, and --report gives the reason for each.
+    /// If mesh does not know a tool or an option, the step is not cacheable, and runs on this machine.
+    /// The summary counts these steps, and --report gives the reason for each.
     ///
-    /// With MESH_RECACHE=1, every step runs again and replaces the stored result.
+    /// With --no-cache or MESH_RECACHE=1, every step runs again and replaces the cached result.
     #[command(after_help = "Examples:
   mesh build -- ./build.sh
+  mesh build -- cargo build --release      options of the build follow its command
   mesh build -C src --report report.json -- make -k
-  mesh build --prefer lab -- make          run thunks on the member lab first
-  mesh build --slots 0 -- make             run thunks on other members only")]
+  mesh build --prefer lab -- make          run steps on the member lab first
+  mesh build --slots 0 -- make             run steps on other members only")]
     Build(BuildArgs),
     /// Run a build command, but write placeholders instead of running its tools
     ///
-    /// A placeholder is a small file that stands for an output until its thunk has run. All placeholders
+    /// A placeholder is a small file that stands for an output until its step has run. All placeholders
     /// remain after this command, except those that a program of the build has opened. `mesh force FILE…`
     /// replaces placeholders with the real files, and runs every step that they depend on.
     #[command(after_help = "Example:\n  mesh infer -- make && mesh force program")]
     Infer(InferArgs),
-    /// Run one command and remember its result
+    /// Run one command and cache its result
     ///
     /// The command runs on this machine as usual, and mesh learns from its system calls what it depends on. As
-    /// long as that stays the same, the next call repeats the result and runs nothing.
+    /// long as that stays the same, mesh repeats the cached result and runs nothing.
     ///
     /// With -i or -o, the command runs in a sandbox instead, here or on another member. The sandbox contains
     /// the program, the libraries that it loads, and the inputs that you name with -i, at the same paths as on
@@ -171,7 +186,7 @@ pub(crate) enum Command {
   mesh run -i data.csv -o sorted.csv -- sort -o sorted.csv data.csv
   mesh run -i page.py -i templates -o site/ -- python3 page.py site")]
     Run(RunArgs),
-    /// Run one command for many items, several at a time, and remember the results
+    /// Run one command for many items, several at a time, and cache the results
     ///
     /// The items are the lines of standard input, those of files (-a), or the words after `:::`. In the
     /// command, {} stands for the item, {.} for the item without extension, {/} for its file name, {//} for its
@@ -194,8 +209,11 @@ pub(crate) enum Command {
     /// The first word may name the kind of suite, which mesh otherwise finds by itself: ctest (build directories of
     /// CMake), gtest (programs with GoogleTest), libtest (Cargo packages, or their test programs), pytest, or lines
     /// (files with one shell command on each line).
+    ///
+    /// Options that mesh does not have go to Cargo, pytest, CTest or the test program. Write paths before them.
     #[command(after_help = "Examples:
   mesh test
+  mesh test --workspace --release
   mesh test --junit report.xml build/unit_tests
   mesh test --explain pytest tests/ -- -m 'not slow'")]
     Test(TestArgs),
@@ -227,7 +245,7 @@ pub(crate) enum Command {
     /// If the object is not in the store, this machine's node fetches it from another member.
     #[command(after_help = "Examples:\n  mesh get V… notes.txt\n  mesh get T…#out program")]
     Get(GetArgs),
-    /// List the members that have an object, or show the stored result of a thunk
+    /// List the members that have an object, or show the cached result of a thunk
     #[command(after_help = "Example:\n  mesh find V…")]
     Find(FindArgs),
     /// Write stored objects to standard output, one after the other
@@ -244,7 +262,7 @@ pub(crate) enum Command {
     /// A placeholder is a small file that stands for an output until its thunk has run; `mesh infer` writes
     /// them. This command replaces only the placeholders that you name, and all others remain.
     ///
-    /// A thunk with a stored result does not run again. `mesh force -` reads thunks in the JSON form, one per
+    /// A thunk with a cached result does not run again. `mesh force -` reads thunks in the JSON form, one per
     /// line, and writes one line of JSON for each as soon as it is done: {"line": 1, "thunk": "T…", "outputs":
     /// {"out": {"file": {"name": "V…", "executable": false}}}}, or "error" in place of "outputs".
     #[command(after_help = "Examples:
@@ -255,9 +273,11 @@ pub(crate) enum Command {
     /// Print what a thunk wrote to standard output and standard error
     #[command(after_help = "Example:\n  mesh log T…")]
     Log(LogArgs),
-    /// Remove the least recently used objects until the store is within its quota
+    /// Shrink the cache to its quota, or empty it with --clear
     ///
-    /// Pinned objects always stay, and so do objects that another mesh process may be using. The store may
+    /// The least recently used objects go first. The setting store.quota limits the cache permanently.
+    ///
+    /// Pinned objects always stay, and so do objects that another mesh process may be using. The cache may
     /// therefore remain above its quota.
     #[command(
         after_help = "Examples:\n  mesh gc --dry-run\n  mesh gc --quota 5G\n  mesh gc --clear"
@@ -265,8 +285,8 @@ pub(crate) enum Command {
     Gc(GcArgs),
     /// Create links to mesh with the names of compilers, linkers and archivers in a directory
     ///
-    /// If this directory comes first in PATH, mesh caches and distributes the calls of programs that do not run
-    /// under `mesh build`, such as an IDE. To do this for single calls, write mesh before the name of the tool.
+    /// If this directory comes first in PATH, mesh caches and distributes the compiles of programs that do not run
+    /// under `mesh build`, such as an IDE. To do this for one tool, write mesh before the name of the tool.
     #[command(after_help = "Examples:
   mesh install-links ~/.local/lib/mesh && export PATH=~/.local/lib/mesh:$PATH
   make CC='mesh cc'
@@ -278,21 +298,23 @@ pub(crate) enum Command {
     /// Print the values and the files that must not leave this machine, as JSON for the Python package
     #[command(hide = true)]
     Withheld(WithheldArgs),
-    /// Explain why a step ran, was reused, or ran without mesh
+    /// Explain the last build, or why a step ran or was not cacheable
     ///
-    /// For a file, mesh compares the step that made it with the previous one, and lists the changed inputs,
+    /// Without arguments, mesh lists why the steps of the last build ran, and where its time went.
+    /// For a file, mesh compares the step that made or compiled it with the previous one, and lists the changed inputs,
     /// arguments and variables. For a command, mesh predicts what a build would do with it now, and runs
     /// nothing.
     #[command(after_help = "Examples:
-  mesh explain src/main.o
+  mesh explain
+  mesh explain src/main.c
   mesh explain -- gcc -O2 -c src/main.c")]
     Explain(ExplainArgs),
-    /// Show totals of all builds: how many steps ran, were reused, or ran without mesh, and why
+    /// Show cache hits and misses of all builds: how many steps ran, were cached, or ran without mesh, and why
     #[command(
         after_help = "Examples:\n  mesh stats\n  mesh stats --zero && mesh make && mesh stats"
     )]
     Stats(StatsArgs),
-    /// Check the store, show its size, and save or restore its results
+    /// Check the cache on this machine, show its size, and save or restore its results
     #[command(subcommand)]
     Store(StoreCommand),
     /// List the compilers that builds have used, or copy one to another machine
@@ -324,13 +346,18 @@ pub(crate) enum Command {
     /// Join a mesh, and share cores with its members until interrupted
     ///
     /// With a ticket (or MESH_TICKET), this machine first becomes a member. The command then runs as the node
-    /// of this machine: it runs thunks from other members, and lets builds in this MESH_HOME use their cores.
-    /// It accepts thunks at any time, unless you use --only-when-idle. After an interrupt (Ctrl-C), running
-    /// thunks have half a minute to finish. A second interrupt ends the node at once.
+    /// of this machine: it runs steps from other members, and lets builds in this MESH_HOME use their cores.
+    /// It accepts steps at any time, unless you use --only-when-idle. After an interrupt (Ctrl-C), running
+    /// steps have half a minute to finish. A second interrupt ends the node at once.
+    ///
+    /// If the node already runs, this command changes its limits, and running steps continue: --slots, --memory,
+    /// --files, --disk, --download-rate, --upload-rate, --only-when-idle, --hours, --freeze-grace,
+    /// --guest-priority and --fair-share. Other options need `mesh stop` first.
     #[command(after_help = "Examples:
   mesh join TICKET                         become a member, the first time
   mesh join --detach                       run in the background
-  mesh join --slots 2 --only-when-idle     share two cores while you are away")]
+  mesh join --slots 2 --only-when-idle     share two cores while you are away
+  mesh join --slots 1                      change a limit of the running node")]
     Join(JoinArgs),
     /// Start temporary workers while builds of this machine have more work than the members can take
     ///
@@ -342,7 +369,7 @@ pub(crate) enum Command {
   mesh burst http://functions.example.org/ --max 64 --price 0.05 --budget 0.10USD/h
   mesh burst ssh:spare1,spare2 --max 2 --slots 16 --dry-run")]
     Burst(BurstArgs),
-    /// Run thunks in the invocations of a function: as a custom runtime of Lambda, or over HTTP
+    /// Run steps in the invocations of a function: as a custom runtime of Lambda, or over HTTP
     ///
     /// The event {"ticket": "…"} joins a mesh, and works until it is idle or the deadline is near. The event
     /// {"thunks": […]} runs thunks in the JSON form and returns their outputs, without a connection. A link to mesh
@@ -356,15 +383,15 @@ pub(crate) enum Command {
     Image(ImageCommand),
     /// Stop this machine's node, and return when it has ended
     ///
-    /// Thunks that run for other members have half a minute to finish.
+    /// Steps that run for other members have half a minute to finish.
     Stop,
-    /// Accept no more thunks from other members, for a time or until `mesh resume`
+    /// Accept no more steps from other members, for a time or until `mesh resume`
     ///
-    /// The pause survives a restart. Running thunks continue, unless the machine is shared only when idle: then they
+    /// The pause survives a restart. Running steps continue, unless the machine is shared only when idle: then they
     /// are frozen, and move to other machines.
     #[command(after_help = "Examples:\n  mesh pause\n  mesh pause 2h")]
     Pause(PauseArgs),
-    /// Accept thunks from other members again after `mesh pause`
+    /// Accept steps from other members again after `mesh pause`
     Resume,
     /// Show busy cores, running builds, and the work exchanged with each member
     Status(JsonArgs),
@@ -392,28 +419,38 @@ pub(crate) enum Command {
     /// Invalidate a ticket; machines that it has admitted stay members
     #[command(after_help = "Example:\n  mesh withdraw 5f3a")]
     Withdraw(WithdrawArgs),
-    /// Drop what this machine remembers about a step, so that it runs again, or about an absent member
+    /// Drop the cached result of a step, so that it runs again; or hide an absent member
     ///
     /// For a file, mesh forgets the step that has made it, and everything that was made from its result. The file
     /// stays, but gets an old modification time, so that make and ninja make it again.
     ///
     /// A forgotten member stays a member, and is listed again when it comes back; `mesh revoke` excludes one.
     /// After 30 days without contact with any node, a member leaves the list automatically.
+    ///
+    /// `mesh gc --clear` empties the whole cache. `mesh join --forget` is unrelated: it resets options of the node.
     #[command(after_help = "Examples:
   mesh forget src/main.o      run the step that made this file again
-  mesh forget T…              the same for a thunk
+  mesh forget T…              the same for the id of a step
   mesh forget attic           omit attic from `mesh peers` until it returns")]
     Forget(ForgetArgs),
     /// End this machine's membership, notify the other members, and remove their data
     Leave(LeaveArgs),
-    /// Check the configuration file, and print the settings in effect
-    #[command(subcommand)]
+    /// Show the settings, and the file in which you change them
+    #[command(
+        subcommand,
+        after_help = "To change a setting, edit config.toml. `mesh config check` prints its path, and all settings in \
+the form that it takes:
+  store.quota = \"50G\"     # size of the cache
+  join.slots = 2          # cores for other members
+
+A running node follows changed limits within seconds. `mesh join --slots 2` changes one at once."
+    )]
     Config(ConfigCommand),
     /// Run this machine's node as a systemd service
     #[command(subcommand)]
     Service(ServiceCommand),
     /// Check which features of mesh this machine supports, and print how to enable the others
-    Doctor(JsonArgs),
+    Doctor(DoctorArgs),
     /// Print completions for a shell
     #[command(after_help = "Example:
   mesh completions bash > ~/.local/share/bash-completion/completions/mesh")]
@@ -478,6 +515,16 @@ pub(crate) struct JsonArgs {
 }
 
 #[derive(ClapArgs, Debug)]
+pub(crate) struct DoctorArgs {
+    /// Also list the checks that have passed
+    #[arg(short, long)]
+    pub(crate) verbose: bool,
+    /// Print one line of JSON for each check
+    #[arg(long)]
+    pub(crate) json: bool,
+}
+
+#[derive(ClapArgs, Debug)]
 pub(crate) struct InstallLinksArgs {
     /// Directory for the links; created if it does not exist
     pub(crate) directory: PathBuf,
@@ -491,8 +538,8 @@ pub(crate) struct ServeCallsArgs {
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct ExplainArgs {
-    /// A file that a build or a command has made
-    #[arg(required_unless_present = "command", conflicts_with = "command")]
+    /// A source, or a file that a build or a command has made
+    #[arg(conflicts_with = "command")]
     pub(crate) file: Option<PathBuf>,
     /// Print JSON
     #[arg(long)]
@@ -514,12 +561,10 @@ pub(crate) struct StatsArgs {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]
     fn the_definition_is_consistent() {
-        Args::command().debug_assert();
+        definition().debug_assert();
     }
 }

@@ -18,7 +18,7 @@ use crate::ui::{escaped, stderr};
 
 /// Hint for a full disk.
 const MAKE_ROOM: &str =
-    "free space on that disk and run the command again; `mesh gc --quota SIZE` shrinks the store";
+    "free space on that disk and run the command again; `mesh gc --quota SIZE` shrinks the cache";
 
 /// A failed command: what failed, why, and what to do next.
 #[derive(Debug)]
@@ -229,7 +229,7 @@ impl From<ServeError> for CliError {
                 other => Self::new(exit::INTERNAL, other),
             },
             ServeError::Running => plain(exit::FOUND_WRONG)
-                .hint("`mesh status` shows it; a second node needs a MESH_HOME of its own"),
+                .hint("`mesh status` shows it; to start it with other options, run `mesh stop` first"),
             ServeError::NoMember => plain(exit::NOT_FOUND)
                 .hint("`mesh init` creates a mesh; `mesh join TICKET` joins one"),
             ServeError::Refused(_) => {
@@ -240,7 +240,7 @@ impl From<ServeError> for CliError {
             ServeError::Unsaved(unsaved) if unsaved.is_full => Self::full(&error),
             ServeError::Unsaved(_) => plain(exit::IO),
             ServeError::Start(NodeError::Network(_)) => {
-                plain(exit::UNAVAILABLE).hint("use another port: --listen /ip4/0.0.0.0/tcp/PORT")
+                plain(exit::UNAVAILABLE).hint("use another port: --listen 0.0.0.0:PORT; the address must be one of this machine")
             }
             ServeError::Start(_) => plain(exit::UNAVAILABLE).hint("`mesh doctor` shows the cause"),
             ServeError::Store(_) => match error {

@@ -19,7 +19,7 @@ pub(crate) struct MakeArgs {
 pub(crate) struct BuildArgs {
     #[command(flatten)]
     pub(crate) start: StartArgs,
-    /// Make each compiler, linker and archiver call return only after its tool has run
+    /// Make the build wait for each step, as it does without mesh
     ///
     /// Without -j, make then runs one of them at a time.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
@@ -29,6 +29,9 @@ pub(crate) struct BuildArgs {
     pub(crate) targets_only: Vec<PathBuf>,
     #[command(flatten)]
     pub(crate) work: WorkArgs,
+    /// Run every step again, and replace its cached result
+    #[arg(long)]
+    pub(crate) no_cache: bool,
     /// After a failure, continue with the steps that do not depend on it (for make and ninja)
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) keep_going: Option<bool>,
@@ -38,7 +41,7 @@ pub(crate) struct BuildArgs {
     /// Send only the locale, the variables that --env names, and those that the build sets itself
     #[arg(long)]
     pub(crate) env_only: bool,
-    /// Name or id of the member that runs thunks first, whenever it has a free core
+    /// Name or id of the member that runs steps first, whenever it has a free core
     ///
     /// Other members, and this machine, run the rest. MESH_PREFER has the same effect.
     #[arg(long, value_name = "MEMBER")]
@@ -59,7 +62,7 @@ pub(crate) struct BuildArgs {
     /// this on with map-paths = true in the section `[build]` of its .mesh.toml.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) map_paths: Option<bool>,
-    /// Remember the results of this tool, such as perl or javac, and let other members run it
+    /// Cache the results of this tool, such as perl or javac, and let other members run it
     ///
     /// Its results must not depend on the time or on random numbers. The build has to find it through PATH.
     #[arg(long, value_name = "TOOL", value_delimiter = ',')]

@@ -15,7 +15,7 @@ pub(crate) struct BurstArgs {
     /// Maximum number of workers at the same time
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) max: u32,
-    /// Cores of each worker that run thunks
+    /// Cores of each worker that run steps
     #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u32).range(1..=i64::from(limits::CLAIM_CORES)))]
     pub(crate) slots: u32,
     /// Memory of each worker, such as 8G (default: 2G for each core with k8s and slurm, else no limit)
@@ -27,13 +27,13 @@ pub(crate) struct BurstArgs {
     /// Price of one core for an hour, in USD
     #[arg(long, value_name = "USD", value_parser = parse_amount)]
     pub(crate) price: Option<f64>,
-    /// Expected time from the start of a worker to its first thunk, until it is measured (default: 1s to 20s, by target)
+    /// Expected time from the start of a worker to its first step, until it is measured (default: 1s to 20s, by target)
     #[arg(long, value_name = "TIME", value_parser = parse_span)]
     pub(crate) start_time: Option<Span>,
     /// Time without work after which a worker ends
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_span)]
     pub(crate) idle_exit: Span,
-    /// Time after which a worker ends in any case; must be longer than a thunk
+    /// Time after which a worker ends in any case; must be longer than a step
     #[arg(long, value_name = "TIME", default_value = "15m", value_parser = parse_span)]
     pub(crate) max_lifetime: Span,
     /// Image of the workers, for podman, docker and k8s

@@ -9,6 +9,8 @@ use clap::{Args, Subcommand};
 pub(crate) enum ConfigCommand {
     /// Check a configuration file, and print the settings in effect with their origin
     ///
+    /// A value that the running node does not use yet has a note.
+    ///
     /// To see the effect of flags, add a command after --. The command does not run.
     #[command(after_help = "Examples:
   mesh config check new.toml
@@ -18,7 +20,7 @@ pub(crate) enum ConfigCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct ConfigCheckArgs {
-    /// Configuration file (default: that of this home)
+    /// Configuration file (default: that of this machine)
     pub(crate) file: Option<PathBuf>,
     /// Print one JSON object
     #[arg(long)]

@@ -9,10 +9,11 @@ use super::values::{parse_address, parse_span};
 
 #[derive(Parser, Debug)]
 pub(crate) struct InviteArgs {
-    /// Role of the new member: worker (runs thunks), submitter (sends thunks), member (both), admin (both,
-    /// and may invite and revoke) or volunteer (a stranger that runs thunks of projects that opt in)
+    /// Role of the new member: worker (runs steps), submitter (sends steps), member (both), admin (both,
+    /// and may invite and revoke) or volunteer (a stranger that runs steps of projects that opt in)
     ///
-    /// Only the machine that ran `mesh init` can invite admins.
+    /// Only the machine that ran `mesh init` can invite admins. The role volunteer is for machines that you
+    /// do not trust; `mesh join --volunteer` only sets gentle limits, and changes no role.
     #[arg(long, default_value = "member")]
     pub(crate) role: Roles,
     /// Number of machines that may join with the ticket
@@ -22,7 +23,7 @@ pub(crate) struct InviteArgs {
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = parse_span)]
     pub(crate) expires: Span,
     /// Address at which the new member reaches this node, if not where it listens
-    #[arg(long, value_name = "MULTIADDR", value_parser = parse_address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address)]
     pub(crate) address: Option<String>,
 }
 

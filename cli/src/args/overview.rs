@@ -2,14 +2,14 @@
 
 /// Text of `mesh --help`.
 pub(crate) const OVERVIEW: &str = "\
-Run builds and other commands on the idle machines of a team, and reuse results
+Run builds and other commands on the idle machines of a team, and cache results
 
 Usage: mesh [-C DIR] COMMAND [OPTIONS]
 
 Build     make, build              run make, or any build, on all members
           ninja, cmake, cargo      the same for these tools, and for meson
-          cc, install-links        send single compiler calls through mesh
-          explain, stats, forget   see why steps ran, or have one run again
+          cc, install-links        wrap a compiler, as ccache does
+          explain, stats, forget   see why steps ran, and cache hits; rerun one
 Run       run, xargs, test         run one command, one per item, or a suite
           submit, attach, result   hand over a job, and fetch its files later
           jobs, cancel             list and stop such jobs
@@ -19,8 +19,8 @@ Team      init, invite, join       create a mesh, and add machines to it
           burst                    start temporary workers
 Watch     top, dashboard, status   see the pool, or this machine's node
 Machine   pause, resume, stop      control this machine's node
-          service, config, doctor  run it under systemd, and check the set-up
-          gc                       free disk space
+          service, doctor          run it under systemd, and check the set-up
+          config, gc               change settings; shrink or empty the cache
 Research  sim                      simulate how a workload is scheduled
 
 Start with `mesh make`. For a team: `mesh init --invite`, `mesh join TICKET`.
@@ -28,10 +28,7 @@ Start with `mesh make`. For a team: `mesh init --invite`, `mesh join TICKET`.
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
-    use crate::args::Args;
 
     #[test]
     fn the_overview_fits_on_a_screen_and_has_all_commands_but_the_plumbing() {
@@ -41,11 +38,9 @@ mod tests {
         listed
             .extend(["infer", "force", "thunk", "log", "put", "get", "find", "cat", "ls", "store"]);
         listed.extend(["toolchain", "image", "function", "completions", "manual"]);
-        let command = Args::command();
+        let command = crate::args::definition();
         let shown = command.get_subcommands().filter(|it| !it.is_hide_set());
-        // The name of any tool is a command, which clap never sees.
-        let mut all = Vec::from_iter(shown.map(|it| it.get_name()).chain(["cc"]));
-        all.extend(crate::args::spelling::BUILD_TOOLS);
+        let mut all = Vec::from_iter(shown.map(|it| it.get_name()));
         listed.push("meson");
         listed.sort_unstable();
         all.sort_unstable();

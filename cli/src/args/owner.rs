@@ -19,15 +19,18 @@ const DISK_MIN: u64 = 1 << 20;
 #[command(next_help_heading = "Options of the owner")]
 pub(crate) struct OwnerArgs {
     /// Choose the defaults for a machine that people use: --only-when-idle, half of the memory, and no relaying
+    ///
+    /// This protects the person at this machine. It is unrelated to `mesh invite --role volunteer`, which
+    /// admits a machine that the mesh does not trust.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) volunteer: Option<bool>,
-    /// Local times at which thunks from other members may run, such as "mon-fri 18:00-08:00; sat-sun" [default: always]
+    /// Local times at which steps from other members may run, such as "mon-fri 18:00-08:00; sat-sun" [default: always]
     #[arg(long, value_name = "HOURS")]
     pub(crate) hours: Option<Hours>,
-    /// Time for which thunks from other members stay frozen before they move to another machine [default: 30s]
+    /// Time for which steps from other members stay frozen before they move to another machine [default: 30s]
     #[arg(long, value_name = "TIME", value_parser = parse_span)]
     pub(crate) freeze_grace: Option<Span>,
-    /// Priority of thunks from other members (default: idle; normal for a temporary worker, or with more
+    /// Priority of steps from other members (default: idle; normal for a temporary worker, or with more
     /// slots than cores; always idle with --only-when-idle)
     #[arg(long, value_name = "PRIORITY")]
     pub(crate) guest_priority: Option<GuestPriority>,
@@ -37,7 +40,7 @@ pub(crate) struct OwnerArgs {
     /// Maximum rate at which this machine sends data for other members [default: unlimited]
     #[arg(long, value_name = "RATE", value_parser = parse_rate_cap)]
     pub(crate) upload_rate: Option<Cap>,
-    /// Maximum size of the store, such as 5G; thunks with larger inputs run elsewhere [default: unlimited, within store.quota]
+    /// Maximum size of the cache, such as 5G; steps with larger inputs run elsewhere [default: unlimited, within store.quota]
     #[arg(long, value_name = "SIZE", value_parser = parse_disk_cap)]
     pub(crate) disk: Option<Cap>,
     /// Keep a copy of every result of the mesh, within --disk and the setting store.quota
@@ -55,7 +58,7 @@ pub(crate) struct PauseArgs {
     pub(crate) time: Option<Span>,
 }
 
-/// Priority of thunks from other members.
+/// Priority of steps from other members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(crate) enum GuestPriority {
     /// They get the processors and disks that no other program needs

@@ -21,7 +21,7 @@ pub(crate) struct PoolArgs {
     pub(crate) jobs: Option<Jobs>,
     #[command(flatten)]
     pub(crate) work: WorkArgs,
-    /// The commands use the network: run them on this machine, and remember no result
+    /// The commands use the network: run them on this machine, and cache no result
     #[arg(long, conflicts_with = "remote_only")]
     pub(crate) network: bool,
     /// Let other members read this file or directory, besides those of the project and the system

@@ -9,6 +9,8 @@ use mesh_node::net::swarm::can_announce;
 use mesh_protocol::limits;
 use mesh_protocol::typed::units::{self, UnitError};
 
+use super::values::{ADDRESS_FORMS, multiaddress};
+
 /// Maximum number of announced addresses. Circuits need the other places in a roster.
 pub(crate) const ANNOUNCED: usize = limits::ADDRESSES / 2;
 
@@ -24,8 +26,8 @@ const RATE_MIN: f64 = 12_500.0;
 #[derive(Args, Default, Debug)]
 pub(crate) struct ReachArgs {
     /// Further address at which members reach this machine: a forwarded port or a DNS name, such as
-    /// /dns/example.org/tcp/6374
-    #[arg(long, value_name = "MULTIADDR", value_parser = parse_announced)]
+    /// example.org:6374
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_announced)]
     pub(crate) announce: Vec<String>,
     /// Do not forward traffic between members that cannot connect to each other
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
@@ -46,9 +48,7 @@ fn up_to(most: u64) -> clap::builder::RangedU64ValueParser<u32> {
 }
 
 fn parse_announced(text: &str) -> Result<String, &'static str> {
-    can_announce(text)
-        .then(|| text.to_owned())
-        .ok_or("an address is like /ip4/192.0.2.7/tcp/6374 or /dns/example.org/tcp/6374")
+    Some(multiaddress(text)).filter(|address| can_announce(address)).ok_or(ADDRESS_FORMS)
 }
 
 /// Rate of a relay, in bytes per second; `None` if it has no limit.

@@ -60,13 +60,13 @@ pub(crate) struct RunArgs {
     /// other programs look at it
     #[arg(long, conflicts_with_all = PLANNED)]
     pub(crate) times: bool,
-    /// Also remember and repeat the result if the command exits with an error, such as grep without a match
-    #[arg(long, conflicts_with_all = PLANNED)]
+    /// Also cache the result if the command exits with an error, such as grep without a match
+    #[arg(long = "cache-failures", visible_alias = "remember-failures", conflicts_with_all = PLANNED)]
     pub(crate) remember_failures: bool,
-    /// Reuse the result from the second call on, whatever the command does with chance and the clock
+    /// Reuse the result from the second run on, whatever the command does with randomness and the clock
     #[arg(long, conflicts_with = "network", conflicts_with_all = PLANNED)]
     pub(crate) repeatable: bool,
-    /// The command uses the network: run it on this machine, and do not remember its result
+    /// The command uses the network: run it on this machine, and do not cache its result
     #[arg(long, conflicts_with = "remote_only", conflicts_with_all = PLANNED)]
     pub(crate) network: bool,
     #[command(flatten)]
@@ -77,8 +77,8 @@ pub(crate) struct RunArgs {
     /// Pass on only PATH and the variables that --env names, so that others do not matter for the result
     #[arg(long)]
     pub(crate) env_only: bool,
-    /// Run the command on this machine, even if its result is stored
-    #[arg(long)]
+    /// Run the command on this machine, even if its result is cached
+    #[arg(long = "no-cache", visible_alias = "no-memo")]
     pub(crate) no_memo: bool,
     /// Print one JSON object instead of the output of the command
     #[arg(long)]

@@ -21,10 +21,10 @@ pub(crate) enum SimCommand {
     #[command(after_help = "Example:
   mesh build --trace trace.json -- make && mesh sim replay trace.json --hosts 8")]
     Replay(SimReplayArgs),
-    /// Measure how much CPU time mesh itself needs per thunk, and print it as part of a scenario
+    /// Measure how much CPU time mesh itself needs per step, and print it as part of a scenario
     ///
-    /// Reads a file that mesh force --trace wrote. The recording must be of thunks that do nothing,
-    /// on a mesh whose nodes all run on one machine. The rate at which such thunks run then depends
+    /// Reads a file that mesh force --trace wrote. The recording must be of steps that do nothing,
+    /// on a mesh whose nodes all run on one machine. The rate at which such steps run then depends
     /// only on the machine.
     #[command(after_help = "Example:\n  mesh sim calibrate trace.json")]
     Calibrate(SimCalibrateArgs),
@@ -88,10 +88,10 @@ pub(crate) struct SimCalibrateArgs {
     /// Number of cores of the machine (default: from the recording)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub(crate) cores: Option<u32>,
-    /// CPU time of the user's command per thunk, in milliseconds, if known
+    /// CPU time of the user's command per step, in milliseconds, if known
     #[arg(long, value_name = "MS", default_value_t = 0.0)]
     pub(crate) submit: f64,
-    /// CPU time of the requester's node per thunk, in milliseconds, if known
+    /// CPU time of the requester's node per step, in milliseconds, if known
     #[arg(long, value_name = "MS", default_value_t = 0.0)]
     pub(crate) lease: f64,
 }

@@ -1,21 +1,25 @@
-//! Short forms of `mesh build`, and the right spelling of command lines that are nearly right.
+//! Short forms of `mesh build` and `mesh test`, and the right spelling of command lines that are nearly right.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
-use clap::{Arg, Args as _, CommandFactory, Parser};
+use clap::{Arg, Args as _};
 use mesh_frontend::is_executable;
 
-use super::{Args, BuildArgs};
+use super::{BuildArgs, TestArgs};
 
 /// Build tools whose names are commands of mesh, like `make`.
-pub(super) const BUILD_TOOLS: [&str; 4] = ["ninja", "cmake", "meson", "cargo"];
+const BUILD_TOOLS: [&str; 4] = ["ninja", "cmake", "meson", "cargo"];
 
 /// Long options of `mesh build` that make or another build tool has too.
 const SHARED_OPTIONS: [&str; 4] = ["directory", "keep-going", "quiet", "trace"];
 
+/// Common options of Cargo, pytest and CTest that take no value, so that a path may follow.
+const RUNNER_SWITCHES: &str = "--workspace --all --release --lib --bins --tests --doc --all-targets \
+    --all-features --no-default-features --locked --offline --no-fail-fast -s --output-on-failure";
+
 /// Splits a command line before the name of its command.
-fn split(words: &[OsString]) -> (&[OsString], &[OsString]) {
+pub(super) fn split(words: &[OsString]) -> (&[OsString], &[OsString]) {
     let length = match words.get(1).map(|word| word.as_encoded_bytes()) {
         Some(b"-C") => 3,
         Some([b'-', b'C', ..]) => 2,
@@ -32,32 +36,120 @@ fn build_line(start: &[OsString], options: &[OsString], command: &[OsString]) ->
     [start, &["build".into()], options, &["--".into()], command].concat()
 }
 
-/// Turns `mesh ninja …` into `mesh build -- ninja …`.
+/// Returns the commands for the help that never reach the parser.
+pub(super) fn short_forms() -> impl Iterator<Item = clap::Command> {
+    let of_builds = BUILD_TOOLS.map(|tool| {
+        clap::Command::new(tool)
+            .about(format!("Run {tool}, with cached and distributed compiles and links"))
+            .after_help(format!(
+                "This is short for `mesh build -- {tool} …`, so all options go to {tool}. For options of \
+                 mesh, write `mesh build [OPTIONS] -- {tool} …`; `mesh help build` lists them."
+            ))
+    });
+    let compiler = clap::Command::new("cc")
+        .aliases(["c++", "gcc", "g++", "clang", "clang++", "rustc"])
+        .about(
+            "Run one compile through mesh, as with ccache; also c++, gcc, clang, rustc and others",
+        )
+        .after_help(
+            "Examples:
+  make CC='mesh cc' CXX='mesh c++'
+  cmake -DCMAKE_C_COMPILER_LAUNCHER=mesh -DCMAKE_CXX_COMPILER_LAUNCHER=mesh .
+  RUSTC_WRAPPER=mesh cargo build",
+        );
+    of_builds.into_iter().chain([compiler]).map(|command| {
+        let arguments = Arg::new("ARGUMENTS").help("Arguments for the tool").num_args(0..);
+        command.display_order(0).disable_help_flag(true).arg(arguments.allow_hyphen_values(true))
+    })
+}
+
+/// Turns `mesh ninja …` into `mesh build -- ninja …`, and marks the options of `mesh test` that are for its runner.
 pub(crate) fn expanded(words: &[OsString]) -> Vec<OsString> {
     match split(words) {
         (start, command @ [tool, ..]) if BUILD_TOOLS.iter().any(|it| tool == it) => {
             build_line(start, &[], command)
         }
+        (start, [name, rest @ ..]) if name == "test" => {
+            [start, &["test".into()], &marked_for_runner(rest)].concat()
+        }
         _ => words.to_vec(),
     }
 }
 
-/// Returns a hint for a command line that mesh has refused, if it has a program in a wrong place.
-pub(crate) fn for_refused(words: &[OsString]) -> Option<String> {
+/// Marks each option that `mesh test` does not have, and the word after it, which may be its value.
+fn marked_for_runner(mut rest: &[OsString]) -> Vec<OsString> {
+    let mut test = TestArgs::augment_args(clap::Command::new("test"));
+    test.build();
+    let mut marked = Vec::new();
+    while let Some(word) = rest.first().filter(|word| *word != "--") {
+        let own = if is_option(word) { option_at(&test, rest) } else { Some(1) };
+        let text = word.to_string_lossy();
+        let is_whole = text.contains('=') || RUNNER_SWITCHES.split(' ').any(|it| it == text);
+        let has_value = !is_whole && rest.get(1).is_some_and(|next| !is_option(next));
+        let (taken, later) = rest.split_at(own.unwrap_or(1 + usize::from(has_value)));
+        let mark = OsStr::new(if own.is_some() { "" } else { "--for-runner=" });
+        marked.extend(taken.iter().map(|word| OsString::from_iter([mark, word])));
+        rest = later;
+    }
+    [&marked, rest].concat()
+}
+
+fn is_option(word: &OsStr) -> bool {
+    matches!(word.as_encoded_bytes(), [b'-', _, ..])
+}
+
+/// Returns a hint for a command line that only lacks `--` before a program, or has its options before its command.
+pub(super) fn for_misplaced(words: &[OsString]) -> Option<String> {
     let (start, rest) = split(words);
-    let is_own = |word: &OsStr| word != "make" && Args::command().find_subcommand(word).is_some();
-    let rest = rest.strip_prefix(&["build".into()]).unwrap_or(rest);
-    let mut length = 0;
-    while let Some(count) = option_at(&rest[length..]) {
-        length += count;
+    let definition = super::definition();
+    let line = if is_option(rest.first()?) {
+        let at = rest.iter().position(|word| definition.find_subcommand(word).is_some())?;
+        Some(&rest[at]).filter(|name| !is_build_tool(name))?;
+        text_of(&[start, &rest[at..=at], &rest[..at], &rest[at + 1..]].concat())
+    } else {
+        let mut places =
+            (1..rest.len()).filter(|at| is_build_tool(&rest[*at]) || is_program(&rest[*at]));
+        places.find_map(|at| text_of(&[start, &rest[..at], &["--".into()], &rest[at..]].concat()))
+    };
+    Some(format!("write `{}`", line?))
+}
+
+/// Returns a hint for a command line that has a program in place of a command, or the program's options before it.
+pub(super) fn for_program(words: &[OsString]) -> Option<String> {
+    let (start, rest) = split(words);
+    let mut rest = rest.strip_prefix(&["build".into()]).unwrap_or(rest);
+    let (mut options, mut of_tool) = (Vec::new(), Vec::new());
+    while let Some(word) = rest.first().filter(|word| is_option(word) && *word != "--") {
+        let has_number = rest.get(1).is_some_and(|it| it.to_string_lossy().parse::<u32>().is_ok());
+        let (list, count) = match build_option_at(rest) {
+            Some(count) => (&mut options, count),
+            None if word == "--jobs" || word.as_encoded_bytes().starts_with(b"-j") => {
+                (&mut of_tool, 1 + usize::from(has_number))
+            }
+            None => return None,
+        };
+        list.extend_from_slice(&rest[..count]);
+        rest = &rest[count..];
     }
-    let (options, mut command) = rest.split_at(length);
     for word in ["build", "--"] {
-        command = command.strip_prefix(&[word.into()]).unwrap_or(command);
+        rest = rest.strip_prefix(&[word.into()]).unwrap_or(rest);
     }
-    command.first().filter(|it| !is_own(it) && (is_build_tool(it) || is_program(it)))?;
-    let line = text_of(&build_line(start, options, command))?;
-    Some(format!("to run it as a build, write `{line}`"))
+    let (program, command) = (rest.first()?, [rest, &of_tool].concat());
+    let build = text_of(&build_line(start, &options, &command))?;
+    if is_build_tool(program) {
+        return Some(format!("to run it as a build, write `{build}`"));
+    }
+    if program == "pytest" || program == "ctest" {
+        return Some(format!(
+            "write `{}`",
+            text_of(&[start, &["test".into()], &options, &command].concat())?
+        ));
+    }
+    Some(program)
+        .filter(|it| is_program(it) && super::definition().find_subcommand(it).is_none())?;
+    let run = text_of(&[start, &["run".into()], &options, &["--".into()], &command].concat());
+    let run = run.map(|line| format!("; to cache the result of the whole command, `{line}`"));
+    Some(format!("to run it as a build, write `{build}`{}", run.unwrap_or_default()))
 }
 
 /// Returns a hint for a build tool that has failed, if it got options of mesh.
@@ -68,7 +160,7 @@ pub(crate) fn for_failed(words: &[OsString]) -> Option<String> {
     let (mut options, mut command) = (Vec::new(), Vec::new());
     while let Some(word) = rest.first().filter(|word| *word != "--") {
         let name = word.to_str().and_then(|word| word.strip_prefix("--")?.split('=').next());
-        let option = name.filter(|name| !is_shared(*name)).and_then(|_| option_at(rest));
+        let option = name.filter(|name| !is_shared(*name)).and_then(|_| build_option_at(rest));
         let (list, count) = option.map_or((&mut command, 1), |count| (&mut options, count));
         list.extend_from_slice(&rest[..count]);
         rest = &rest[count..];
@@ -79,19 +171,39 @@ pub(crate) fn for_failed(words: &[OsString]) -> Option<String> {
     Some(format!("{} got {option}, which is an option of mesh; write `{line}`", tool.display()))
 }
 
-/// Returns the number of words of the option of `mesh build` with which these begin.
-fn option_at(words: &[OsString]) -> Option<usize> {
-    let word = words.first()?.to_str()?;
-    let name = word.split('=').next()?;
-    let is_named = |it: &&Arg| {
-        it.get_long().is_some_and(|long| name == format!("--{long}"))
-            || it.get_short().is_some_and(|short| name == format!("-{short}"))
+fn build_option_at(words: &[OsString]) -> Option<usize> {
+    option_at(&BuildArgs::augment_args(clap::Command::new("build")), words)
+}
+
+/// Returns the number of words of the option with which these begin, if the command has it.
+fn option_at(command: &clap::Command, words: &[OsString]) -> Option<usize> {
+    let word = words.first()?.to_string_lossy();
+    let count = |option: &Arg, is_at_end: bool| {
+        let has_value = option.get_action().takes_values() && !option.is_require_equals_set();
+        words.len().min(1 + usize::from(is_at_end && has_value))
     };
-    let build = BuildArgs::augment_args(clap::Command::new("build"));
-    let option = build.get_arguments().find(is_named)?;
-    let value_follows =
-        name == word && option.get_action().takes_values() && !option.is_require_equals_set();
-    Some(words.len().min(1 + usize::from(value_follows)))
+    if let Some(long) = word.strip_prefix("--") {
+        let name = long.split('=').next()?;
+        let is_named = |it: &&Arg| {
+            it.get_all_aliases().into_iter().flatten().chain(it.get_long()).any(|it| it == name)
+        };
+        return Some(count(command.get_arguments().find(is_named)?, name == long));
+    }
+    let mut letters = word.strip_prefix('-')?.chars();
+    loop {
+        let letter = letters.next()?;
+        let is_named = |it: &&Arg| {
+            it.get_all_short_aliases()
+                .into_iter()
+                .flatten()
+                .chain(it.get_short())
+                .any(|it| it == letter)
+        };
+        let option = command.get_arguments().find(is_named)?;
+        if letters.as_str().is_empty() || option.get_action().takes_values() {
+            return Some(count(option, letters.as_str().is_empty()));
+        }
+    }
 }
 
 fn is_program(word: &OsStr) -> bool {
@@ -105,11 +217,15 @@ fn is_program(word: &OsStr) -> bool {
 
 /// Returns a command line as text for a shell, if mesh would accept it.
 fn text_of(words: &[OsString]) -> Option<String> {
-    Args::try_parse_from(words).ok()?;
+    super::parse(words).ok()?;
     let is_plain = |it: char| it.is_alphanumeric() || "-_=+.,/:@%".contains(it);
     let quoted = words.iter().skip(1).map(|word| match word.to_string_lossy() {
         word if !word.is_empty() && word.chars().all(is_plain) => word.into_owned(),
         word => format!("'{}'", word.replace('\'', r"'\''")),
     });
     Some(format!("mesh {}", Vec::from_iter(quoted).join(" ")))
+}
+
+pub(crate) fn for_refused(words: &[OsString]) -> Option<String> {
+    for_program(words)
 }

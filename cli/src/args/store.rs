@@ -17,7 +17,7 @@ pub(crate) enum StoreCommand {
     Stats(JsonArgs),
     /// Write the last used results into one file, for a machine that reaches no member
     ///
-    /// The file has the outputs of thunks, and no keys, sources or results of --local.
+    /// The file has the outputs of steps, and no keys, sources or results of --local.
     Save(SaveArgs),
     /// Add the results of such a file
     ///

@@ -37,17 +37,20 @@ pub(crate) struct TestArgs {
     /// Time limit of each test, including the start of its program: seconds, or such as 10m
     #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     pub(crate) timeout: Option<Span>,
-    /// Run every test, even if its verdict is known
-    #[arg(long)]
+    /// Run every test, even if its verdict is cached
+    #[arg(long = "no-cache", visible_alias = "no-memo")]
     pub(crate) no_memo: bool,
     /// Do not run a test again that has failed with the same inputs, but repeat its output
-    #[arg(long, conflicts_with_all = ["retries", "repeat"])]
+    #[arg(long = "cache-failures", visible_alias = "remember-failures", conflicts_with_all = ["retries", "repeat"])]
     pub(crate) remember_failures: bool,
     #[command(flatten)]
     pub(crate) pool: PoolArgs,
-    /// Argument for `cargo test`, which builds the tests of a package: --cargo=--workspace
+    /// Argument for `cargo test`, which builds the tests of a package, if mesh has an option of that name
     #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
     pub(crate) cargo: Vec<OsString>,
+    /// Set by [`super::spelling`] for each word of an option that mesh does not know
+    #[arg(long, hide = true)]
+    pub(crate) for_runner: Vec<OsString>,
     /// Write all verdicts to this file, as JUnit XML
     #[arg(long, value_name = "FILE")]
     pub(crate) junit: Option<PathBuf>,

@@ -1,9 +1,10 @@
 //! Parsers for values of options: sizes, times and ranges.
 
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-use mesh_node::net::swarm::check_address;
+use mesh_node::net::swarm::{can_announce, check_address};
 use mesh_protocol::limits;
 use mesh_protocol::time::Span;
 pub(crate) use mesh_protocol::typed::units::whole_bytes as parse_size;
@@ -52,14 +53,38 @@ fn round_up(number: f64) -> f64 {
     (number * (1.0 - 4.0 * f64::EPSILON)).ceil()
 }
 
-/// Checks a multiaddress for a ticket.
+/// Turns `HOST:PORT`, or a port on all interfaces, into a multiaddress. Other texts stay as they are.
+pub(crate) fn multiaddress(text: &str) -> String {
+    let (host, port) = text.rsplit_once(':').unwrap_or(("", text));
+    match (text.parse::<SocketAddr>(), port.parse::<u16>()) {
+        (Ok(SocketAddr::V4(it)), _) => format!("/ip4/{}/tcp/{}", it.ip(), it.port()),
+        (Ok(SocketAddr::V6(it)), _) => format!("/ip6/{}/tcp/{}", it.ip(), it.port()),
+        (_, Ok(port)) if host.is_empty() => format!("/ip4/0.0.0.0/tcp/{port}"),
+        (_, Ok(port)) if host == "localhost" => format!("/ip4/127.0.0.1/tcp/{port}"),
+        (_, Ok(port)) if !host.contains(['/', ':']) => format!("/dns/{host}/tcp/{port}"),
+        _ => text.to_owned(),
+    }
+}
+
+/// Parses an address to listen on. The node checks multiaddresses when it starts.
+pub(super) fn parse_listen(text: &str) -> Result<String, &'static str> {
+    Some(multiaddress(text))
+        .filter(|address| text.starts_with('/') || address.starts_with("/ip"))
+        .ok_or("write an IP address and a port, such as 0.0.0.0:6374 or [::]:6374")
+}
+
+/// Forms of an address at which others reach a node.
+pub(super) const ADDRESS_FORMS: &str =
+    "an address is like 192.0.2.7:6374, example.org:6374 or /ip4/192.0.2.7/tcp/6374";
+
+/// Parses an address for a ticket.
 pub(super) fn parse_address(text: &str) -> Result<String, &'static str> {
-    let is_valid = text.contains("/tcp/")
-        && text.len() <= limits::ADDRESS_BYTES
-        && check_address(text).is_ok();
-    is_valid
-        .then(|| text.to_owned())
-        .ok_or("an address is like /ip4/192.0.2.7/tcp/6374 or /dns4/example.org/tcp/6374")
+    let address = multiaddress(text);
+    let is_valid = address.contains("/tcp/")
+        && address.len() <= limits::ADDRESS_BYTES
+        && check_address(&address).is_ok()
+        && (address == text || can_announce(&address));
+    is_valid.then_some(address).ok_or(ADDRESS_FORMS)
 }
 
 /// Parses `KIND` or `KIND=COUNT`.

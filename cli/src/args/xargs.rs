@@ -102,17 +102,21 @@ pub(crate) struct XargsArgs {
     /// Print the commands, and run none
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Run every command, even if its result is known
-    #[arg(long)]
+    /// Run every command, even if its result is cached
+    #[arg(long = "no-cache", visible_alias = "no-memo")]
     pub(crate) no_memo: bool,
-    /// Reuse results from the second call on, whatever the commands do with chance and the clock
+    /// Reuse results from the second run on, whatever the commands do with randomness and the clock
     #[arg(long, conflicts_with = "network")]
     pub(crate) repeatable: bool,
     /// Run commands again if an input has another modification time
     #[arg(long)]
     pub(crate) times: bool,
-    /// Also remember and repeat the result of a command that exits with an error, such as grep without a match
-    #[arg(long, conflicts_with = "retries")]
+    /// Also cache the result of a command that exits with an error, such as grep without a match
+    #[arg(
+        long = "cache-failures",
+        visible_alias = "remember-failures",
+        conflicts_with = "retries"
+    )]
     pub(crate) remember_failures: bool,
     /// Read all items first, and show on a terminal how long the rest will take
     #[arg(long)]

@@ -1,39 +1,78 @@
 //! `mesh config`
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 
-use clap::Parser;
+use mesh_node::control::NodeProcess;
 use serde_json::{Map, Value, json};
 
 use super::print_line;
-use crate::args::{Args, Command, ConfigCheckArgs, JoinArgs};
+use crate::args::{self, Command, ConfigCheckArgs, JoinArgs};
+use crate::config::running::{InUse, RESTART};
 use crate::config::{
     BuildFlags, BuildSettings, Config, JoinSettings, Origin, Row, home, store, warn_of_tiny_sizes,
 };
 use crate::error::CliError;
 use crate::exit;
-use crate::ui::logging;
+use crate::ui::{logging, stderr};
 
 pub(crate) fn check(args: &ConfigCheckArgs) -> Result<(), CliError> {
     let config = match &args.file {
         Some(file) => Config::read(file)?,
         None => Config::of_project()?,
     };
-    let rows = rows(config.clone(), command(&args.command)?)?;
+    let command = command(&args.command)?;
+    // `--ephemeral` stands for the engine "auto".
+    let is_ephemeral = matches!(&command, Some(Command::Join(join)) if join.ephemeral);
+    let mut rows = rows(config.clone(), command)?;
     warn_of_tiny_sizes(&rows);
+    let is_own = args.file.is_none() && args.command.is_empty();
+    let running = if is_own { differences_of_node(&rows) } else { BTreeMap::new() };
+    // Like the default number of slots, the default engine depends on the machine.
+    let is_default = |row: &&mut Row| row.key == "engine" && row.origin == Origin::Default;
+    if let Some(row) = rows.iter_mut().find(is_default).filter(|_| !is_ephemeral)
+        && let Some(isolation) = mesh_sandbox::engine::best_isolation()
+    {
+        row.value = json!(isolation);
+    }
     if args.json {
-        return print_line(json!({ "file": config.path, "settings": settings(&rows) }));
+        let mut settings = settings(&rows);
+        running.into_iter().for_each(|(key, value)| settings[key]["running"] = value);
+        return print_line(json!({ "file": config.path, "settings": settings }));
     }
     print_line(match &config.path {
         Some(path) => format!("# {}", path.display()),
         None => format!("# {} does not exist", home::config_file()?.display()),
     })?;
-    let lines: Vec<(String, Origin)> =
-        rows.iter().map(|row| (format!("{} = {}", row.key, row.value), row.origin)).collect();
-    let width = lines.iter().map(|(line, _)| line.chars().count()).max().unwrap_or(0);
-    lines
-        .iter()
-        .try_for_each(|(line, origin)| print_line(format_args!("{line:width$}  # {origin}")))
+    let lines = Vec::from_iter(rows.iter().map(|row| format!("{} = {}", row.key, row.value)));
+    let width = lines.iter().map(|line| line.chars().count()).max().unwrap_or(0);
+    for (line, Row { key, origin, .. }) in lines.iter().zip(&rows) {
+        let other = running.get(key).map(|value| format!("; the running node uses {value}"));
+        print_line(format_args!("{line:width$}  # {origin}{}", other.unwrap_or_default()))?;
+    }
+    if !running.is_empty() {
+        print_line(format_args!("# {RESTART} restarts the node with the values on the left"))?;
+    }
+    Ok(())
+}
+
+/// Returns the values that the running node uses instead of these. Warns if it cannot tell.
+fn differences_of_node(rows: &[Row]) -> BTreeMap<&'static str, Value> {
+    let Ok(home) = home::directory() else { return BTreeMap::new() };
+    let Some(in_use) = InUse::ask(&home) else {
+        if NodeProcess::of(&home).is_some() {
+            stderr::write_line(format_args!(
+                "mesh: warning: the running node keeps the settings of its start; {RESTART} restarts it"
+            ));
+        }
+        return BTreeMap::new();
+    };
+    if let Some(problem) = &in_use.problem {
+        stderr::write_line(format_args!(
+            "mesh: warning: the running node keeps its limits: {problem}"
+        ));
+    }
+    rows.iter().filter_map(|row| Some((row.key, in_use.other_than(row)?.clone()))).collect()
 }
 
 /// Parses the command after `--`, for its flags.
@@ -42,7 +81,7 @@ fn command(words: &[OsString]) -> Result<Option<Command>, CliError> {
         return Ok(None);
     }
     let words = std::iter::once("mesh".into()).chain(words.iter().cloned());
-    match Args::try_parse_from(words) {
+    match args::parse(&Vec::from_iter(words)) {
         Ok(args) => Ok(Some(args.command)),
         Err(error) => {
             let text = error.to_string();
@@ -83,14 +122,7 @@ fn rows(config: Config, command: Option<Command>) -> Result<Vec<Row>, CliError> 
     let settings = JoinSettings::of(config, &join);
     settings.check_hours()?;
     logging::parse(&settings.machine.log)?;
-    let mut rows = [settings.machine.rows(), settings.rows()].concat();
-    // Like the default number of slots, the default engine depends on the machine. `--ephemeral` stands for "auto".
-    let is_default = |row: &&mut Row| row.key == "engine" && row.origin == Origin::Default;
-    if let Some(row) = rows.iter_mut().find(is_default).filter(|_| !join.ephemeral)
-        && let Some(isolation) = mesh_sandbox::engine::best_isolation()
-    {
-        row.value = json!(isolation);
-    }
+    let rows = [settings.machine.rows(), settings.rows()].concat();
     let build = BuildSettings::of(config, build);
     let store = store(config, quota_bytes);
     Ok([rows, build.rows(), build.send.rows(), build.send.project.rows(), store.rows()].concat())

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use mesh_node::control::{
-    EndReason, Lifetime, NodeNotice, Reply, Request, RevokedBy, ServeOptions, ask,
-    serve_describing, with_home_locked,
+    EndReason, Lifetime, NodeNotice, Reply, Request, RevokedBy, ServeOptions, ask, serve_beside,
+    with_home_locked,
 };
 use mesh_node::leasing::JobEvent;
 use mesh_node::net::membership::{Membership, MembershipError, Standing, now_s};
@@ -22,6 +22,7 @@ use super::detach::{self, Starter};
 use super::ephemeral::{LifeReport, TemporaryHome};
 use super::{input, one_line, print_line, resume, runtime};
 use crate::args::{ANNOUNCED, IdleExit, JoinArgs, Metrics};
+use crate::config::running::{Follower, node_rows};
 use crate::config::{self, Config, JoinSettings, home};
 use crate::error::CliError;
 use crate::exit;
@@ -54,6 +55,10 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
         return Ok(());
     }
     if !args.ephemeral && !args.detached {
+        warn_of_kept_name(args);
+        if super::limits::change(args, &config, &settings)? {
+            return Ok(());
+        }
         print_choices(args, &settings);
     }
     if args.detach {
@@ -93,6 +98,16 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
         starter.send("mesh: this node only works for others; builds on this machine do not use it");
     }
     let mut report = LifeReport::default();
+    let (follower_sender, follower) = tokio::sync::oneshot::channel::<Follower>();
+    let mut follower_sender = (!args.ephemeral).then_some(follower_sender);
+    let log_console = console.clone();
+    let follow = |node| async move {
+        if let Ok(follower) = follower.await {
+            follower
+                .serve(node, move |text| log_console.print_line(&format!("mesh: {text}")))
+                .await;
+        }
+    };
     let on_notice = |notice| {
         report.add(started, &notice);
         console.on_event(&notice);
@@ -107,13 +122,12 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
             text(&notice, args.detached, &stop).filter(|_| !is_hidden).unwrap_or_default();
         // Only now, so that a flag with which the node cannot start does not spoil later starts.
         if matches!(notice, NodeNotice::Started(..))
-            && !args.ephemeral
-            && let Err(error) = config.remember(&settings, &home)
+            && let Some(sender) = follower_sender.take()
         {
-            lines.insert_str(
-                0,
-                &format!("warning: the next start forgets these options: {error}\n"),
-            );
+            match follow_settings(args, &config, &settings, &home) {
+                Ok(follower) => drop(sender.send(follower)),
+                Err(warning) => lines.insert_str(0, &format!("warning: {warning}\n")),
+            }
         }
         for text in lines.lines() {
             let line = format!("mesh: {text}");
@@ -128,12 +142,25 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     };
     let mut options = options(args, &settings, home.clone(), quota_bytes);
     options.node.only_works = apart.is_some();
-    let ended =
-        runtime.block_on(serve_describing(options, crate::ui::describe, prepare, on_notice));
+    let ended = runtime.block_on(serve_beside(options, describe, prepare, on_notice, follow));
     drop(log);
     console.finish();
     ended?;
     if args.json { print_line(serde_json::json!(report)) } else { Ok(()) }
+}
+
+/// Remembers the flags of a node that has started. From then on, its files have all its settings.
+fn follow_settings(
+    args: &JoinArgs,
+    config: &Config,
+    settings: &JoinSettings,
+    home: &Path,
+) -> Result<Follower, String> {
+    config
+        .remember(settings, home)
+        .map_err(|error| format!("the next start forgets these options: {error}"))?;
+    Follower::new(home, args, node_rows(config, settings))
+        .map_err(|error| format!("only a restart changes the limits of this node: {error}"))
 }
 
 /// Returns true if an ephemeral node may serve the builds of the user's home, as a CI job expects.
@@ -153,6 +180,9 @@ fn print_choices(args: &JoinArgs, settings: &JoinSettings) {
     if args.max_lifetime.is_some() {
         stderr::write_line("mesh: --max-lifetime holds for this start only");
     }
+}
+
+fn warn_of_kept_name(args: &JoinArgs) {
     if let Some(wanted) = args.name.as_ref().filter(|_| args.ticket.is_empty())
         && let Some(known) = home::directory().ok().and_then(|it| Membership::open(&it).ok()?)
         && let Some(name) = known.certificate().map(|it| &it.member.grant.name)
@@ -172,6 +202,11 @@ fn ticket(args: &JoinArgs) -> Result<Option<Ticket>, CliError> {
                 .hint("set MESH_TICKET"));
         }
         "-" => read_ticket().map_err(CliError::io("standard input"))?,
+        value @ ("true" | "false") => {
+            return Err(CliError::new(exit::DATA, format_args!("{value} is no ticket")).hint(
+                format!("a switch takes its value after =, as in --only-when-idle={value}"),
+            ));
+        }
         text => Ticket::from_pasted(text),
     };
     ticket.map(Some).map_err(|error| {

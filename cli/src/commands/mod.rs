@@ -28,6 +28,7 @@ pub(crate) mod install_links;
 pub(crate) mod invite;
 pub(crate) mod join;
 pub(crate) mod leave;
+mod limits;
 pub(crate) mod log;
 pub(crate) mod ls;
 pub(crate) mod manual;
@@ -88,7 +89,7 @@ pub(crate) fn request_node(request: &Request) -> Result<Reply, CliError> {
 /// Returns the error for a home without a running node.
 pub(crate) fn no_node_error() -> CliError {
     CliError::new(exit::UNAVAILABLE, "no node runs for this home")
-        .hint("start one with `mesh join`")
+        .hint("start one with `mesh join --detach`; the first time, `mesh init --invite` creates a mesh, and `mesh join TICKET` joins one")
 }
 
 /// Sends a request to this machine's node. Returns `None` if no node runs.

@@ -1,16 +1,42 @@
 //! `mesh pause`, `mesh resume`
 
 use mesh_node::control::{Reply, Request, ask};
+use mesh_node::net::membership::now_s;
+use mesh_node::owner::minute_of_week;
 use mesh_protocol::time::Span;
+use mesh_protocol::typed::hours::DAY_MINUTES;
 
 use super::{no_node_error, request_node};
 use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
+use crate::ui::stderr;
 
 /// Pauses for a time, or without an end.
 pub(crate) fn pause(time: Option<Span>) -> Result<(), CliError> {
-    let Some(time) = time else { return request_node(&Request::Pause(true)).map(drop) };
+    match time {
+        Some(time) => pause_for(time)?,
+        None => drop(request_node(&Request::Pause(true))?),
+    }
+    let end = time.map(|time| format!("{}, or until ", local_time_after(time))).unwrap_or_default();
+    stderr::write_line(format_args!("mesh: paused until {end}`mesh resume`"));
+    Ok(())
+}
+
+/// Formats the end of a time that begins now, such as `07:10 tomorrow`.
+fn local_time_after(time: Span) -> String {
+    let [start, end] = [0, time.s()].map(|s| u64::from(minute_of_week(now_s() + s) % DAY_MINUTES));
+    let day = u64::from(DAY_MINUTES);
+    // Rounds, because a day may have 23 or 25 hours.
+    let days = match (start + time.s() / 60 + day / 2).saturating_sub(end) / day {
+        0 => String::new(),
+        1 => " tomorrow".to_owned(),
+        days => format!(" in {days} days"),
+    };
+    format!("{:02}:{:02}{days}", end / 60, end % 60)
+}
+
+fn pause_for(time: Span) -> Result<(), CliError> {
     match ask(&home::directory()?, &Request::PauseFor(time))?.ok_or_else(no_node_error)? {
         Reply::Done => Ok(()),
         Reply::Full(reason) => Err(CliError::full(reason)),
@@ -20,5 +46,7 @@ pub(crate) fn pause(time: Option<Span>) -> Result<(), CliError> {
 }
 
 pub(crate) fn resume() -> Result<(), CliError> {
-    request_node(&Request::Pause(false)).map(drop)
+    request_node(&Request::Pause(false))?;
+    stderr::write_line("mesh: resumed");
+    Ok(())
 }

@@ -19,8 +19,8 @@ use super::setting::Setting;
 use super::syntax::{self, choice, number, parsed, text, texts};
 use crate::args::{
     ANNOUNCED, CIRCUITS, Cap, ENGINES, GuestPriority, IdleExit, Metrics, PERCENT_MAX,
-    RELAYED_MEMBERS, RelayRate, SLOTS, parse_disk_cap, parse_idle_exit, parse_rate_cap, parse_size,
-    parse_span,
+    RELAYED_MEMBERS, RelayRate, SLOTS, multiaddress, parse_disk_cap, parse_idle_exit,
+    parse_rate_cap, parse_size, parse_span,
 };
 use crate::ui::logging;
 
@@ -146,13 +146,13 @@ forms! {
         write: |it| json!(it.to_string());
     Listen: Vec<String> = |it| {
         let allowed = r#"an array of multiaddresses, such as ["/ip4/0.0.0.0/tcp/6374"]"#;
-        let fault = |address: &str| check_address(address).is_err().then_some("is not an address");
-        texts(it, 1..=ADDRESSES_MAX, allowed, fault)
+        let fault = |address: &str| check_address(&multiaddress(address)).is_err().then_some("is not an address");
+        Ok(texts(it, 1..=ADDRESSES_MAX, allowed, fault)?.iter().map(|it| multiaddress(it)).collect())
     };
     Announce: Vec<String> = |it| {
         let allowed = r#"an array of at most 4 multiaddresses, such as ["/dns/example.org/tcp/6374"]"#;
-        let fault = |address: &str| (!can_announce(address)).then_some("cannot be dialled");
-        texts(it, 0..=ANNOUNCED, allowed, fault)
+        let fault = |address: &str| (!can_announce(&multiaddress(address))).then_some("cannot be dialled");
+        Ok(texts(it, 0..=ANNOUNCED, allowed, fault)?.iter().map(|it| multiaddress(it)).collect())
     };
     Tools: Vec<String> = |it| {
         texts(it, 0..=TOOLS_MAX, r#"an array of names of tools, such as ["protoc"]"#, |_| None)

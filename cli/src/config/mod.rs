@@ -10,6 +10,7 @@
 //!
 //! Non-goals: settings that belong to one call (a ticket, a target), and secrets.
 
+pub(crate) mod advice;
 mod effective;
 mod file;
 mod form;
@@ -18,6 +19,7 @@ pub(crate) mod home;
 mod page;
 mod project;
 mod remembered;
+pub(crate) mod running;
 mod section;
 mod send;
 mod setting;

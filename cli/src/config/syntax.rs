@@ -127,13 +127,14 @@ pub(super) fn key<'de, D: Deserializer<'de>, T>(
 
 /// Checks a boolean.
 pub(super) fn switch(value: &Value) -> Result<bool, String> {
-    value.as_bool().ok_or_else(|| wrong(kind(value), "true or false"))
+    value.as_bool().ok_or_else(|| wrong_kind(value, Value::is_bool, "true or false"))
 }
 
 /// Checks a whole number.
 pub(super) fn number(value: &Value, range: RangeInclusive<u64>) -> Result<u32, String> {
     let allowed = format!("a whole number from {} to {}", range.start(), range.end());
-    let number = value.as_integer().ok_or_else(|| wrong(kind(value), &allowed))?;
+    let number =
+        value.as_integer().ok_or_else(|| wrong_kind(value, Value::is_integer, &allowed))?;
     let fitting = u32::try_from(number).ok().filter(|it| range.contains(&u64::from(*it)));
     fitting.ok_or_else(|| wrong(format_args!("{number} is out of range"), allowed))
 }
@@ -190,6 +191,14 @@ pub(super) fn texts(
         fault(text).map_or_else(|| Ok(text.to_owned()), |fault| Err(format!("{text:?} {fault}")))
     });
     texts.collect::<Result<_, _>>().map_err(|problem| wrong(problem, allowed))
+}
+
+/// Describes a value of another kind, which may only have needless quotes.
+fn wrong_kind(value: &Value, fits: fn(&Value) -> bool, allowed: &str) -> String {
+    match value.as_str().map(str::to_lowercase).filter(|it| it.parse().is_ok_and(|it| fits(&it))) {
+        Some(text) => format!("write {text} without quotes"),
+        None => wrong(kind(value), allowed),
+    }
 }
 
 fn wrong(problem: impl Display, allowed: impl Display) -> String {

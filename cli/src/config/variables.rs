@@ -36,7 +36,7 @@ pub(crate) fn must_rerun() -> bool {
     is_set(RECACHE)
 }
 
-fn is_set(variable: &str) -> bool {
+pub(super) fn is_set(variable: &str) -> bool {
     std::env::var_os(variable).is_some_and(|value| !value.is_empty())
 }
 

@@ -8,10 +8,10 @@ unsafe extern "C" {
 }
 
 /// Returns the minutes since the beginning of Monday for a time in seconds since 1970.
-pub(super) fn minute(now_s: u64) -> u32 {
+pub fn minute(now_s: u64) -> u32 {
     let now = now_s as _;
     // SAFETY: a tm of all zeros is valid, and both pointers are to local variables. The calls read the
-    // environment, which a node never changes. `tzset` notices that a laptop has changed its zone.
+    // environment, which mesh never changes. `tzset` notices that a laptop has changed its zone.
     let local = unsafe {
         let mut local: libc::tm = std::mem::zeroed();
         tzset();

@@ -294,7 +294,8 @@ fn a_name_resolves_as_the_system_resolves_it_now() {
 fn addresses_that_no_member_could_dial_and_senseless_limits_are_refused() {
     let home = MeshHome::new();
     for (flag, value) in [
-        ("--announce", "example.org:6374"),
+        ("--announce", "example.org"),
+        ("--announce", "0.0.0.0:6374"),
         ("--announce", "/ip4/0.0.0.0/tcp/6374"),
         ("--announce", "/dns/example.org/tcp/0"),
         ("--announce", "/ip4/192.0.2.7/udp/6374"),

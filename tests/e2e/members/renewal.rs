@@ -140,7 +140,7 @@ impl Machine {
 
     /// Returns the status and the detail of one check of `mesh doctor`.
     fn check(&self, name: &str) -> String {
-        let said = self.run(&["doctor"]).stdout;
+        let said = self.run(&["doctor", "--verbose"]).stdout;
         said.lines().find(|line| line.contains(&format!("  {name}: "))).unwrap().to_owned()
     }
 }

@@ -4,6 +4,7 @@ mod chaos;
 mod keepers;
 mod killed_requester;
 pub(crate) mod leasing;
+mod limits;
 mod memo;
 mod office;
 mod owner;

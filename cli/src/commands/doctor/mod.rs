@@ -10,12 +10,15 @@ use mesh_frontend::{Tool, tool_names_in};
 use mesh_node::doctor::{Check, Status, probe};
 
 use super::{counted, print_line};
-use crate::args::JsonArgs;
+use crate::args::DoctorArgs;
 use crate::error::CliError;
 use crate::exit;
 
-pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
+pub(crate) fn run(args: &DoctorArgs) -> Result<(), CliError> {
     let checks = checks();
+    if !args.json {
+        print_line(verdict(&checks))?;
+    }
     for check in &checks {
         if args.json {
             print_line(serde_json::json!({
@@ -24,7 +27,7 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
                 "detail": check.detail,
                 "hint": check.hint,
             }))?;
-        } else {
+        } else if args.verbose || check.status != Status::Works {
             print_line(line(check))?;
         }
     }
@@ -35,6 +38,18 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
     }
     let count = counted(names.len() as u64, "check");
     Err(CliError::new(exit::UNAVAILABLE, format_args!("{count} failed: {}", names.join(", "))))
+}
+
+fn verdict(checks: &[Check]) -> String {
+    let count = |status| checks.iter().filter(|check| check.status == status).count();
+    let verdict = match (count(Status::Broken), count(Status::Limited)) {
+        (0, 0) => "mesh works on this machine".to_owned(),
+        (0, limited) => {
+            format!("mesh works on this machine, with {}", counted(limited, "limitation"))
+        }
+        (broken, _) => format!("mesh has {} on this machine", counted(broken, "problem")),
+    };
+    format!("{verdict} ({} of {} checks passed; -v lists all)", count(Status::Works), checks.len())
 }
 
 /// Returns the features of this machine, which explain failures, and then the trials, which decide.

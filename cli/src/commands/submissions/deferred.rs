@@ -12,7 +12,6 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use clap::Parser;
 use mesh_node::submissions::{JobVariables, SubmissionResult};
 use mesh_protocol::codec::{Format, Message};
 use mesh_protocol::limits;
@@ -23,7 +22,7 @@ use mesh_runner::{Deferred, Stage};
 use mesh_store::Store;
 use serde::{Deserialize, Serialize};
 
-use crate::args::{Args, Command};
+use crate::args::Command;
 use crate::commands::{counted, print_bytes, test, xargs};
 use crate::config::home;
 use crate::error::CliError;
@@ -57,7 +56,7 @@ pub(super) fn is_own_command(words: &[OsString]) -> bool {
 }
 
 fn is_test(words: &[OsString]) -> bool {
-    Args::try_parse_from(words).is_ok_and(|it| matches!(it.command, Command::Test(_)))
+    crate::args::parse(words).is_ok_and(|it| matches!(it.command, Command::Test(_)))
 }
 
 /// Outputs that are left to force, the encoded continuation, and the variables.
@@ -191,7 +190,7 @@ pub(super) fn resume(
 }
 
 fn run(store: &Store, words: &[OsString], stage: &mut Stage) -> Result<u8, CliError> {
-    let args = Args::try_parse_from(words)
+    let args = crate::args::parse(words)
         .map_err(|error| CliError::new(exit::USAGE, error.to_string().trim()))?;
     crate::change_directory(&args)?;
     match args.command {

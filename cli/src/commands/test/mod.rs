@@ -46,7 +46,7 @@ fn run_suites(
     let (places, account) =
         super::pool::options(&directory, &args.pool, Unit::Tests, (&directory, &args.paths))?;
     account.list_in(places.home.clone());
-    let (options, mut printed) = (options_of(args), Ok(()));
+    let (options, mut printed) = (options_of(args).with_runner_options(&args.for_runner)?, Ok(()));
     let (is_fixed, mut have_passed) = (places.rule.team.is_some(), true);
     let withheld = super::pool::withheld_note(&places.rule);
     let (mut environment, mut ran_elsewhere) = (std::env::vars_os().collect(), false);

@@ -236,21 +236,57 @@ const KINDS: [(&str, Named); 5] = [
     ("lines", Named::Lines),
 ];
 
+/// Returns the paths of the suites with their kinds, and the number of those that the command line has.
+fn selected(options: &TestOptions) -> Result<(Vec<(PathBuf, Named)>, usize), BuildError> {
+    let named = KINDS.iter().find(|(name, _)| options.paths.first().is_some_and(|it| it == *name));
+    let given = &options.paths[usize::from(named.is_some())..];
+    let may_be_ctest = given.is_empty() && named.is_none_or(|(_, kind)| *kind == Named::Ctest);
+    let build = if may_be_ctest { build_directory(named.is_some())? } else { None };
+    let here = [build.unwrap_or_else(|| PathBuf::from("."))];
+    let mut all = Vec::new();
+    for path in if given.is_empty() { &here } else { given } {
+        all.push((path.clone(), named.map_or_else(|| kind_of(path), |(_, kind)| Ok(*kind))?));
+    }
+    Ok((all, given.len()))
+}
+
+impl TestOptions {
+    /// Adds options for the program that would run the first suite without mesh: Cargo, pytest, CTest or a test program.
+    pub fn with_runner_options(mut self, words: &[OsString]) -> Result<Self, BuildError> {
+        let Some(first) = words.first() else { return Ok(self) };
+        let (suites, _) = selected(&self)?;
+        // These would ignore a misspelled option of mesh.
+        let unknown = suites.iter().find_map(|(_, kind)| match kind {
+            Named::Lines => Some(first),
+            Named::Gtest => words.iter().find(|it| !it.as_encoded_bytes().starts_with(b"--gtest_")),
+            Named::Ctest | Named::Libtest | Named::Pytest => None,
+        });
+        if let Some(word) = unknown {
+            return Err(BuildError::new(
+                ErrorKind::Usage,
+                format!("unknown option {}", word.display()),
+            )
+            .hint("`mesh help test` lists the options; those for the test programs follow --"));
+        }
+        match suites.first() {
+            Some((path, Named::Libtest)) if path.is_dir() => self.cargo.extend_from_slice(words),
+            _ => self.arguments = [words, &self.arguments].concat(),
+        }
+        Ok(self)
+    }
+}
+
 /// Returns the suites that the command line names. Cargo builds those of a package.
 pub(super) fn suites(
     options: &TestOptions,
     places: &SessionOptions,
 ) -> Result<Vec<Suite>, TestError> {
     let directory = &places.directory;
-    let named = KINDS.iter().find(|(name, _)| options.paths.first().is_some_and(|it| it == *name));
-    let given = &options.paths[usize::from(named.is_some())..];
-    let may_be_ctest = given.is_empty() && named.is_none_or(|(_, kind)| *kind == Named::Ctest);
-    let build = if may_be_ctest { build_directory(named.is_some())? } else { None };
-    let here = [build.unwrap_or_else(|| PathBuf::from("."))];
+    let (selected, given) = selected(options)?;
     let (mut suites, mut of_pytest) = (Vec::new(), Vec::new());
-    for path in if given.is_empty() { &here } else { given } {
+    for (path, kind) in &selected {
         let (file, arguments) = (directory.join(path), &options.arguments[..]);
-        match named.map_or_else(|| kind_of(path), |(_, kind)| Ok(*kind))? {
+        match kind {
             Named::Pytest => of_pytest.push(path.into()),
             Named::Libtest if path.is_dir() => {
                 suites.extend(cargo::suites(path, &places.home, options)?)
@@ -286,7 +322,7 @@ pub(super) fn suites(
     }
     if !of_pytest.is_empty() {
         // Without paths, the configuration of pytest selects them.
-        of_pytest.truncate(given.len());
+        of_pytest.truncate(given);
         suites.push(pytest::suite([&of_pytest[..], &options.arguments].concat(), directory));
     }
     Ok(suites)
@@ -329,7 +365,11 @@ fn kind_of(path: &Path) -> Result<Named, BuildError> {
                 .or(pytest::is_in(directory).then_some(Named::Pytest))
         })
     } else {
-        let program = std::fs::read(path).map_err(BuildError::io(path))?;
+        let program = std::fs::read(path).map_err(|error| {
+            BuildError::io(path)(error).hint(
+                "`mesh test` alone finds the suite in this directory, and --filter TEXT selects tests by name",
+            )
+        })?;
         let marks = [
             ("gtest_", Named::Gtest),
             ("_ZN7testing4Test", Named::Gtest),

@@ -1,0 +1,71 @@
+//! Changed limits reach a running node, whose work continues.
+
+use std::fs;
+use std::process::Stdio;
+
+use mesh_tests::{MeshHome, TestMesh, finished, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+fn json_of(mesh: &MeshHome, line: &str) -> Value {
+    serde_json::from_str(&mesh.ok(line.split(' ').chain(["--json"]))).unwrap()
+}
+
+fn cores(mesh: &MeshHome) -> Value {
+    json_of(mesh, "status")["cores"].clone()
+}
+
+#[test]
+fn flags_and_edits_change_the_limits_of_a_running_node() {
+    let mut members = TestMesh::of(vec![MeshHome::new()], &["--slots", "2"]);
+    let (mesh, file) = (members.home(0), members.home(0).home().join("config.toml"));
+    let changed = mesh.run(["join", "--slots", "1"]);
+    assert!(changed.code == Some(0) && changed.stderr.contains("join.slots = 1"), "{changed:?}");
+    assert_eq!(cores(mesh)["given"], 1);
+    assert_eq!(mesh.run(["join"]).code, Some(1));
+    let refused = mesh.run(["join", "--slots", "2", "--view", "9"]);
+    assert!(refused.code == Some(1) && refused.stderr.contains("`mesh stop`"), "{refused:?}");
+    mesh.ok(["join", "--only-when-idle"]);
+    assert_eq!(cores(mesh)["given"], 0);
+    mesh.ok(["join", "--forget", "only-when-idle"]);
+    assert_eq!(cores(mesh)["given"], 1);
+
+    fs::write(&file, "join.slots = 3\njoin.view = 9").unwrap();
+    wait_until("the edit applies", || cores(mesh)["given"] == 3);
+    let settings = &json_of(mesh, "config check")["settings"];
+    assert!(settings["join.slots"]["running"].is_null() && settings["join.view"]["running"] == 48);
+    assert!(mesh.ok(["config", "check"]).contains("line 2; the running node uses 48"));
+    fs::write(&file, "join.slots = (").unwrap();
+    members.node(0).wait_for_line("the node keeps its limits");
+    assert_eq!(cores(members.home(0))["given"], 3);
+}
+
+#[test]
+fn a_running_step_keeps_its_limits_and_later_ones_get_the_new_ones() {
+    let members = TestMesh::of(vec![MeshHome::new(), MeshHome::new()], &["--slots", "2"]);
+    let (requester, worker) = (members.home(0), members.home(1));
+    let mark = requester.home().to_str().unwrap();
+    let start = |first: &str| {
+        let script =
+            format!("{first}; head -c 3000000 /dev/zero >/tmp/f && echo fits || echo full");
+        let run = ["run", "--remote-only", "-i", "/usr/bin/head", "--", "sh", "-c", &script, mark];
+        let mut command = requester.command_with_parent(run);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let output = |step: std::process::Child| finished(step.wait_with_output().unwrap()).ok();
+    let (early, mut shell) = (start("kill -STOP $$"), None);
+    wait_until("the step has stopped itself", || {
+        shell = fs::read_dir("/proc").unwrap().flatten().find_map(|entry| {
+            let read = |name| fs::read_to_string(entry.path().join(name)).unwrap_or_default();
+            let is_step = read("cmdline").contains(mark) && read("stat").contains("(sh) T ");
+            Pid::from_raw(entry.file_name().to_str().filter(|_| is_step)?.parse().ok()?)
+        });
+        shell.is_some()
+    });
+    worker.ok(["join", "--files", "2M", "--memory", "1G", "--slots", "1"]);
+    kill_process(shell.unwrap(), Signal::CONT).unwrap();
+    assert_eq!(output(early), "fits");
+    assert_eq!(output(start(": lowered")), "full");
+    worker.ok(["join", "--forget", "files"]);
+    assert_eq!(output(start(": raised")), "fits");
+}
