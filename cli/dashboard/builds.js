@@ -11,6 +11,7 @@ import {
   showFigures,
   showPlaceholder,
   showText,
+  stepName,
   sum,
 } from "./page.js";
 import { lengthOf, TimelineView } from "./timeline.js";
@@ -122,11 +123,14 @@ function showTimeline(it) {
   const elapsed = end?.elapsed_ms ?? (steps.at(-1)?.[1] ?? 0) / 1000;
   byId("build").hidden = false;
   byId("build-steps").hidden = steps.length === 0;
+  showText("build-command", build.command);
+  showText("build-directory", build.directory);
+  showText("build-date", `${DATES.format(Math.min(build.at_ms, 8e15))}, ${build.state}`);
   showFigures("build-totals", [
     ["Steps run", count(totals?.run ?? steps.length)],
     ["On others", count(totals?.elsewhere ?? steps.filter((step) => step[2] > 0).length)],
-    ["Reused", totals ? count(totals.reused) : "…"],
-    ["Local calls", totals ? count(totals.local) : "…"],
+    ["Cached", totals ? count(totals.reused) : "…"],
+    ["Ran without mesh", totals ? count(totals.local) : "…"],
     ["Machines", count(new Set(steps.map((step) => step[2])).size)],
     ["Parallelism", ((end?.work_ms || time(steps)) / Math.max(elapsed, 1)).toFixed(1)],
     ["Critical path", duration(time(critical.map((step) => steps[step])))],
@@ -173,7 +177,7 @@ function showSteps(id, numbers) {
   const rows = numbers.slice(0, LISTED_MAX).map((number) => ({ number, step: steps[number] }));
   /** @type {(it: { number: number, step: Step }) => HTMLElement} */
   const row = ({ number, step }) => {
-    const button = element("button", "", clipped(step[4], "code grow"), element("span", "faint", lengthOf(step)));
+    const button = element("button", "", stepName(step[4], "code grow"), element("span", "faint", lengthOf(step)));
     if (step[5]) button.prepend(element("span", "state-failed", "failed"));
     button.onclick = () => select(number);
     return element("li", "", button);

@@ -35,6 +35,16 @@ export function clipped(text, classes = "") {
   return Object.assign(element("bdi", `cut ${classes}`, text), { title: text });
 }
 
+/**
+ * Returns the text of a step without long directories, which would hide the name of its file.
+ * @param {string} text
+ * @param {string} classes
+ * @returns {HTMLElement}
+ */
+export function stepName(text, classes) {
+  return Object.assign(clipped(text.replace(/ [^\s-]\S{12,}\/(?=\S)/g, " …/"), classes), { title: text });
+}
+
 /** @type {WeakMap<Element, string>} */
 const shown = new WeakMap();
 

@@ -1,6 +1,18 @@
 // The pool at this moment, and the contributions of its members.
 
-import { byId, clipped, count, duration, element, rate, showAll, showFigures, showText, sum } from "./page.js";
+import {
+  byId,
+  clipped,
+  count,
+  duration,
+  element,
+  rate,
+  showAll,
+  showFigures,
+  showText,
+  stepName,
+  sum,
+} from "./page.js";
 
 /** Number of colours in the style sheet. */
 const COLOURS = 8;
@@ -20,6 +32,12 @@ const colour = (mark) => `mark-${mark % COLOURS}`;
 /** @type {(member: Pick<Member, "busy">) => number} */
 const busy = (member) => sum(member.busy, ([, cores]) => cores);
 
+/** @type {(member: Member, steps: OpenStep[]) => number} Returns its free slots whose steps have not started. */
+function fetchingOn(member, steps) {
+  const leased = steps.filter((it) => it.stage === "leased" && it.member === member.name);
+  return member.reason ? 0 : Math.min(member.slots - busy(member), leased.length);
+}
+
 /**
  * Shows a snapshot, or hides the last one.
  * @param {Pool | undefined} pool
@@ -30,6 +48,8 @@ export function showPool(pool) {
   if (!pool) return;
   const { members } = pool;
   const present = members.filter((it) => it.state !== "away").length;
+  const fetching = sum(members, (it) => fetchingOn(it, pool.steps));
+  showText("fetching", fetching ? `${count(fetching, "slot")} ${fetching === 1 ? "is" : "are"} fetching inputs.` : "");
   showText("own", `on ${members[0].name}`);
   showAll("warnings", pool.warnings, (text) => element("li", "problem", `Warning: ${text}.`));
   showFigures("totals", [
@@ -43,7 +63,7 @@ export function showPool(pool) {
   byId("members").classList.toggle("dense", members.length > LARGE_CARDS_MAX);
   showAll("members", members.map(cardOf), card);
   showText("omitted", pool.omitted_members ? `and ${count(pool.omitted_members)} more` : "");
-  showAll("steps", stepRows(pool.steps), step, "None at the moment.");
+  showAll("steps", stepRows(pool.steps, fetching > 0), step, "None at the moment.");
   showCredits(members);
 }
 
@@ -99,14 +119,16 @@ function bar(parts) {
 /**
  * Returns the oldest step for each reason to wait, and then the steps that have a lease.
  * @param {OpenStep[]} steps
+ * @param {boolean} isFetching
  * @returns {OpenStep[]}
  */
-function stepRows(steps) {
+function stepRows(steps, isFetching) {
   const oldest = [...steps].sort((a, b) => b.age_s - a.age_s);
   const waiting = oldest.filter((it) => it.stage === "waits");
   const reasons = [...new Set(waiting.map((it) => it.reason))].map((reason) => {
     const [first, other] = waiting.filter((it) => it.reason === reason);
-    return { ...first, reason: `${other ? "waits, with others" : "waits"}: ${reason}` };
+    const rest = isFetching && reason === "all slots that fit are busy" ? " or fetching inputs" : "";
+    return { ...first, reason: `${other ? "waits, with others" : "waits"}: ${reason}${rest}` };
   });
   const leased = oldest.filter((it) => it.stage !== "waits");
   leased.sort((a, b) => Number(b.stage === "runs") - Number(a.stage === "runs"));
@@ -115,7 +137,7 @@ function stepRows(steps) {
 
 /** @type {(it: OpenStep) => HTMLElement} */
 function step({ text, mark, member, reason, age_s }) {
-  const what = element("div", "grow", element("div", "line", clipped(text, "code")));
+  const what = element("div", "grow", element("div", "line", stepName(text, "code")));
   if (reason) what.append(element("div", "why", reason));
   const age = element("span", "faint", `${count(age_s)} s`);
   return element("li", "", element("i", colour(mark)), what, clipped(member ?? "", "faint"), age);

@@ -3,6 +3,9 @@
 //!
 //! Each project has one file in `MESH_HOME/history`, named after the hash of its root directory. Nothing depends
 //! on these files: a missing or damaged one counts as empty.
+//!
+//! Several steps may write one file, as `ar` and `ranlib` do. The entry of `lib.a` is then that of the last one, and each
+//! step also has an entry for its *role*, `lib.a/#maker` or `lib.a/#ranlib`, so that it is compared with its like.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -26,6 +29,9 @@ const DIRECTORY: &str = "history";
 /// Maximum number of projects. The files of others are removed, the oldest first.
 const PROJECTS_MAX: usize = 100;
 
+/// Maximum number of projects in which a file from outside is looked for.
+const PROJECTS_SEARCHED: usize = 8;
+
 /// Maximum size of one file.
 const FILE_BYTES: u64 = 256 << 20;
 
@@ -34,6 +40,9 @@ const CALLS_MAX: usize = 1000;
 
 /// Number of relocatable thunks above which those of earlier builds are dropped.
 const RELOCATABLE_MAX: usize = 50_000;
+
+/// Role of the step that makes a file which other steps then edit.
+const MAKER: &str = "maker";
 
 /// The last two thunks that made a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,40 +86,90 @@ impl History {
         Ok(read(&place(&home::directory()?.join(DIRECTORY), root)))
     }
 
-    fn add(&mut self, steps: Vec<FinishedStep>, local: &[LocalCall], at_s: u64) {
+    /// Returns the histories of the latest projects. A build may read and write files outside of its root.
+    pub(crate) fn recent() -> Result<impl Iterator<Item = Self>, CliError> {
+        let known = by_age(&home::directory()?.join(DIRECTORY)).unwrap_or_default();
+        Ok(known.into_iter().rev().take(PROJECTS_SEARCHED).map(|path| read(&path)))
+    }
+
+    /// Returns each file with the step that has made it, before other steps edited it.
+    pub(crate) fn makers(&self) -> impl Iterator<Item = (&Path, &Origin)> {
+        let is_role = |path: &Path| {
+            path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"#"))
+        };
+        let files = self.outputs.iter().filter(move |(path, _)| !is_role(path));
+        files.map(|(path, last)| (path.as_path(), self.maker_of(path).unwrap_or(last)))
+    }
+
+    /// Returns the step that has made a file, if other steps have edited that.
+    pub(crate) fn maker_of(&self, file: &Path) -> Option<&Origin> {
+        self.outputs.get(&role(file, MAKER))
+    }
+
+    /// Returns the path of the entry with which a step that writes this file is compared.
+    fn entry_for(&mut self, file: &Path, editor: Option<&str>) -> PathBuf {
+        let maker = role(file, MAKER);
+        let Some(editor) = editor else {
+            return if self.outputs.contains_key(&maker) { maker } else { file.to_owned() };
+        };
+        let entry = role(file, editor);
+        if let Some(made) =
+            self.outputs.get(file).filter(|_| !self.outputs.contains_key(&entry)).cloned()
+        {
+            self.outputs.entry(maker).or_insert(made);
+        }
+        entry
+    }
+
+    /// Adds the steps of a build. Returns the thunks that ran, each with its like in an earlier build.
+    fn add(
+        &mut self,
+        steps: Vec<FinishedStep>,
+        Summary { calls: local, editors, .. }: &Summary,
+        at_s: u64,
+    ) -> Vec<(ThunkName, ThunkName)> {
         if self.relocatable.len() > RELOCATABLE_MAX {
             self.relocatable.clear();
         }
-        let mut seen = BTreeSet::new();
+        // No step is compared with one of the same build, which has the same step twice after a rollback.
+        let mut earlier = BTreeMap::new();
+        let (mut seen, mut causes) = (BTreeSet::new(), BTreeMap::new());
         for FinishedStep { outputs, thunk, reused, path_bound, relocation } in steps {
             match relocation {
                 Some(it) => self.relocatable.insert(thunk, it.is_accepted_in_objects()),
                 None => self.relocatable.remove(&thunk),
             };
+            let editor = editors.get(&thunk).copied();
             for path in outputs {
-                let known = self.outputs.get(&path);
-                let previous = match known {
+                let entry = self.entry_for(&path, editor);
+                let known = earlier
+                    .entry((path.clone(), editor))
+                    .or_insert_with(|| self.outputs.get(&entry).cloned());
+                let previous = match known.as_ref() {
                     Some(known) if known.thunk == thunk => known.previous,
                     known => known.map(|known| known.thunk),
                 };
-                // After a rollback, one build has the same step twice.
-                let is_first = seen.insert(path.clone());
-                let is_repeated = !reused
-                    && known.is_some_and(|it| it.thunk == thunk && (is_first || it.is_repeated));
-                let path_bound = path_bound.clone();
+                let cause = known.as_ref().filter(|_| !reused).map(|known| known.thunk);
+                causes.extend(cause.map(|cause| (entry.clone(), (thunk, cause))));
+                let (is_repeated, path_bound) = (cause == Some(thunk), path_bound.clone());
                 let origin = Origin { thunk, previous, reused, is_repeated, path_bound, at_s };
-                self.outputs.insert(path, origin);
+                self.outputs.extend([(entry, origin.clone()), (path.clone(), origin)]);
+                seen.insert(path);
             }
         }
         self.forget_watched(|path| seen.contains(path));
         if !local.is_empty() {
             self.local = local.iter().take(CALLS_MAX).cloned().collect();
         }
+        causes.into_values().collect()
     }
 
     fn add_watched(&mut self, calls: &[WatchedCall]) {
         let made = BTreeSet::from_iter(calls.iter().flat_map(|call| &call.outputs));
-        self.outputs.retain(|path, _| !made.contains(path));
+        for path in &made {
+            self.outputs.remove(*path);
+            self.outputs.remove(&role(path, MAKER));
+        }
         self.forget_watched(|path| made.contains(path));
         self.watched.splice(..0, calls.iter().rev().cloned());
         self.watched.truncate(CALLS_MAX);
@@ -124,6 +183,11 @@ impl History {
             had_none || !call.outputs.is_empty()
         });
     }
+}
+
+/// Returns the path of the entry for one of the steps that write a file. No file has it.
+fn role(file: &Path, name: &str) -> PathBuf {
+    file.join(format!("#{name}"))
 }
 
 /// Returns true if a build has run in the project with this root.
@@ -165,8 +229,9 @@ pub(crate) fn relocatable(
 pub(crate) fn record(
     root: &Path,
     mut steps: Vec<FinishedStep>,
-    Summary { calls: local, watched_calls, reused_thunks, .. }: &Summary,
+    summary: &Summary,
 ) -> Result<Vec<(ThunkName, ThunkName)>, CliError> {
+    let Summary { calls: local, watched_calls, reused_thunks, .. } = summary;
     if steps.is_empty() && local.is_empty() && watched_calls.is_empty() {
         return Ok(Vec::new());
     }
@@ -175,11 +240,7 @@ pub(crate) fn record(
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
     // Some results are found only after the call: at other members, or when the inputs exist.
     steps.iter_mut().for_each(|step| step.reused |= reused_thunks.contains(&step.thunk));
-    let causes = steps.iter().filter(|step| !step.reused).filter_map(|step| {
-        Some((step.thunk, step.outputs.iter().find_map(|path| history.outputs.get(path))?.thunk))
-    });
-    let causes = causes.collect();
-    history.add(steps, local, now);
+    let causes = history.add(steps, summary, now);
     history.add_watched(watched_calls);
     write(&path, &history).map(|()| causes)
 }
@@ -202,15 +263,21 @@ fn write(path: &Path, content: &impl Serialize) -> Result<(), CliError> {
     Ok(())
 }
 
-fn remove_oldest(directory: &Path) -> std::io::Result<()> {
+/// Returns the files of a directory, the oldest first.
+fn by_age(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut known = Vec::new();
     for entry in fs::read_dir(directory)?.flatten() {
         let modified = entry.metadata().and_then(|found| found.modified())?;
         known.push((modified, entry.path()));
     }
     known.sort();
+    Ok(known.into_iter().map(|(_, path)| path).collect())
+}
+
+fn remove_oldest(directory: &Path) -> std::io::Result<()> {
+    let known = by_age(directory)?;
     let too_many = known.len().saturating_sub(PROJECTS_MAX);
-    known.into_iter().take(too_many).try_for_each(|(_, path)| fs::remove_file(path))
+    known.into_iter().take(too_many).try_for_each(fs::remove_file)
 }
 
 #[cfg(test)]
@@ -229,7 +296,7 @@ mod tests {
                 path_bound: None,
                 relocation: None,
             };
-            history.add(vec![step], &[], 7);
+            history.add(vec![step], &Summary::default(), 7);
             history.outputs[Path::new("/p/a.o")].previous
         };
         assert_eq!(build("a"), None);

@@ -31,7 +31,7 @@ pub(super) fn json_of(maker: &Maker, standing: &Standing) -> Value {
 pub(super) fn print_command(maker: &Maker) -> Result<(), CliError> {
     let what = match maker.source {
         Source::Ran(_) => "The command ran",
-        Source::Memo | Source::Team(_) => "The result of the command was reused",
+        Source::Memo | Source::Team(_) => "The result of the command came from the cache",
     };
     print_line(format_args!("{what}, in {}:", maker.directory.display()))?;
     print_line(format_args!("  {}", maker.words.join(" ".as_ref()).display()))
@@ -55,13 +55,13 @@ pub(super) fn print_reasons(
     }
     if let Some(ground) = standing.ground {
         print_line(format_args!(
-            "The next call would reuse its result. The ground is that {ground}."
+            "The next call would use the cached result. The reason is that {ground}."
         ))
     } else if standing.has_same_inputs {
         print_line("The next call would run: no two runs have agreed, and it has no --repeatable.")
     } else if standing.changed.is_empty() {
         print_line(format_args!(
-            "The next call would run: the memo no longer has {}.",
+            "The next call would run: the cache no longer has {}.",
             file.display()
         ))
     } else {

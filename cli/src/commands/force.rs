@@ -60,7 +60,7 @@ pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
     });
     console.finish();
     let code = done.as_ref().map_or_else(CliError::code, |()| exit::SUCCESS);
-    console.note(console.account().finish(store, code)?);
+    console.sum_up(&console.account().finish(store, code)?, code);
     done
 }
 

@@ -43,6 +43,24 @@ pub(crate) fn names() -> Result<BTreeMap<PeerId, String>, CliError> {
     Ok(peers()?.members.into_iter().map(|member| (member.peer, member.name)).collect())
 }
 
+/// Names of members, by the texts of their ids.
+pub(crate) type Names = BTreeMap<String, String>;
+
+/// Returns the names that this machine has saved, its own included. Needs no node.
+pub(crate) fn saved_names() -> Names {
+    let Some(membership) = super::status::saved_membership() else { return Names::new() };
+    let others = membership.members().chain(membership.absent());
+    let others = others.map(|(peer, it)| (peer, it.certificate.member.grant.name.clone()));
+    let own = membership.certificate().map(|it| (membership.own(), it.member.grant.name.clone()));
+    others.chain(own).map(|(peer, name)| (peer.to_string(), name)).collect()
+}
+
+/// Returns the name for a member that a record knows by its id or by its name.
+pub(crate) fn name_in(names: &Names, member: &str) -> String {
+    let is_id = member.len() == 64 && member.bytes().all(|it| it.is_ascii_hexdigit());
+    names.get(member).map_or(if is_id { &member[..16] } else { member }, String::as_str).to_owned()
+}
+
 /// Returns the members that run thunks for this project, and are connected or connect on demand.
 pub(super) fn connected_workers() -> Result<Vec<MemberInfo>, CliError> {
     Ok(peers()?.members.into_iter().filter(|it| it.works_for(config::audience())).collect())

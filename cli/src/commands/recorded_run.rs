@@ -15,7 +15,7 @@ use crate::error::CliError;
 use crate::exit;
 use crate::record::{Setting, Summary, Unit};
 use crate::ui::stderr;
-use crate::views::Account;
+use crate::views::{Account, closing};
 
 pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
     let settings = BuildSettings::of(&Config::of_project()?, args.into());
@@ -67,16 +67,22 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
                 .into_iter()
                 .chain(withheld),
         );
-        let counts = match member {
-            _ if end.is_reused => "0 run, 1 reused".to_owned(),
-            Some(member) => format!(
-                "1 run by {member}, 0 reused, {} for files",
-                counted(u64::from(end.queries), "request")
-            ),
-            None => "1 run, 0 reused".to_owned(),
+        let (place, counts) = match member {
+            _ if end.is_reused => ("cached".to_owned(), "0 run, 1 reused".to_owned()),
+            Some(member) => {
+                let requests = counted(u64::from(end.queries), "request");
+                (
+                    format!("ran on {member}"),
+                    format!("1 run by {member}, 0 reused, {requests} for files"),
+                )
+            }
+            None => ("ran here".to_owned(), "1 run, 0 reused".to_owned()),
         };
         let seconds = summary.elapsed.as_secs_f64();
-        stderr::write_line(format_args!("mesh: 1 command, {counts}, {seconds:.1} s"));
+        stderr::write_line(match closing::is_for_people() {
+            true => format!("mesh: 1 command in {seconds:.1} s: {place}"),
+            false => format!("mesh: 1 command, {counts}, {seconds:.1} s"),
+        });
         end.not_shared.iter().for_each(|reason| stderr::write_line(format_args!("mesh: {reason}")));
         if let Some(reason) = end.uncacheable {
             stderr::write_line(format_args!("mesh: the next call runs it again: {reason}"));

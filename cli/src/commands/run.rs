@@ -102,7 +102,7 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
         let messages = output_streams::read(store, result.run.stderr)?.bytes;
         String::from_utf8_lossy(&messages).lines().last().into_iter().for_each(stderr::write_line);
     }
-    console.note(summary);
+    console.sum_up(&summary, code);
     if args.declared.stdin.is_none() && has_input() {
         console.note("the command did not get the standard input; pass it on with --stdin -");
     }

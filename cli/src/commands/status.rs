@@ -38,7 +38,12 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
     let CopyCounts { kept, waiting, .. } = details.copies;
     let copies = (kept + waiting > 0)
         .then(|| format!("copies: {} here, {waiting} to send or check", counted(kept, "result")));
-    lines(&status, rest.as_ref()).into_iter().chain(copies).chain(warnings).try_for_each(print_line)
+    let connected = super::members::peers()?.members.iter().filter(|it| it.is_connected).count();
+    lines(&status, connected, rest.as_ref())
+        .into_iter()
+        .chain(copies)
+        .chain(warnings)
+        .try_for_each(print_line)
 }
 
 /// Returns the details of the reason why the node accepts no thunks. A node of release 0.1.0 has none.
@@ -59,7 +64,7 @@ fn rest_details(rest: &Rest, has_guests: bool) -> String {
     [detail, frozen, until].into_iter().flatten().collect()
 }
 
-fn lines(status: &NodeStatus, rest: Option<&Rest>) -> Vec<String> {
+fn lines(status: &NodeStatus, connected: usize, rest: Option<&Rest>) -> Vec<String> {
     let NodeStatus { own, name, slots, given, own_cores, others_cores, .. } = status;
     let mut lines = vec![
         format!("{name} ({}){}", short(*own), super::peers::peculiarities(&status.profile)),
@@ -69,24 +74,30 @@ fn lines(status: &NodeStatus, rest: Option<&Rest>) -> Vec<String> {
     ];
     lines.extend(status.revoked.map(|by| revocation_line(by, saved_membership().as_ref())));
     let details = rest.map(|rest| rest_details(rest, *others_cores > 0)).unwrap_or_default();
-    lines.extend(status.held.map(|it| format!("accepts no thunks from others: {it}{details}")));
+    lines.extend(status.held.map(|it| format!("accepts no steps from others: {it}{details}")));
     lines.extend(status.metrics.map(|address| format!("metrics: http://{address}/metrics")));
-    let NodeStatus { builds, leases, wanted, policies, .. } = status;
+    let NodeStatus { builds, wanted, policies, .. } = status;
     if *policies != PolicyNames::default() {
         let PolicyNames { placement, speculation } = policies;
         lines.push(format!("policies: placement {placement}, speculation {speculation}"));
     }
-    lines.push(format!("builds: {}, {leases} of {wanted} thunks leased", counted(builds, "build")));
+    let work = match (builds, wanted) {
+        (0, 0) => "no build running".to_owned(),
+        (_, 0) => format!("{} running", counted(builds, "build")),
+        _ => format!(
+            "{} running or waiting in {}",
+            counted(wanted, "step"),
+            counted(builds, "build")
+        ),
+    };
+    lines.push(format!("connected to {}; {work}", counted(connected, "member")));
     let counts = &status.counts;
-    lines.push(format!(
-        "leases so far: {} granted, {} requeued, {} speculated, {} moved",
-        counts.leased, counts.put_back, counts.speculated, counts.moved
-    ));
-    let records = &status.records;
-    lines.push(format!(
-        "records: {} published, {} stored for others",
-        records.published, records.kept
-    ));
+    if counts.leased > 0 {
+        lines.push(format!(
+            "steps so far: {} assigned, {} retried, {} started twice, {} moved to a free machine",
+            counts.leased, counts.put_back, counts.speculated, counts.moved
+        ));
+    }
     lines.extend(status.peers.iter().map(peer_line));
     lines
 }
@@ -263,17 +274,16 @@ mod tests {
         let expected = [
             "desk (0101010101010101)",
             "cores: 1 busy for own builds, 0 for others; 4 in all, 2 for others",
-            "builds: 1 build, 4 of 9 thunks leased",
-            "leases so far: 50 granted, 2 requeued, 1 speculated, 0 moved",
-            "records: 7 published, 12 stored for others",
+            "connected to 2 members; 9 steps running or waiting in 1 build",
+            "steps so far: 50 assigned, 2 retried, 1 started twice, 0 moved to a free machine",
             concat!(
                 "  abababababababab  attic  runs 3 for us on 2 cores  41 run, 1 failed, 12.3 s, ",
                 "speed 0.87  received 2.0 KiB, sent 3.0 MiB compressed to 1.0 MiB  suspect: it lied: false bytes",
             ),
         ];
-        assert_eq!(lines(&status, None), expected);
+        assert_eq!(lines(&status, 2, None), expected);
         let policies = PolicyNames { speculation: SpeculationName::Late, ..PolicyNames::default() };
-        let other = lines(&NodeStatus { policies, ..status }, None);
+        let other = lines(&NodeStatus { policies, ..status }, 2, None);
         assert_eq!(other[2], "policies: placement critical-path, speculation late");
     }
 }

@@ -6,10 +6,12 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
 
 use super::Summary;
 use super::runs::{Run, Stages};
+use crate::commands::members::{Names, name_in};
 
 /// Minimum duration of a build that gets a hint. A shorter one has nothing to gain.
 pub(crate) const ELAPSED_MIN: Span = Span::from_s(2);
@@ -54,7 +56,7 @@ pub(crate) struct SlotTimes {
     inputs: Span,
     outputs: Span,
     /// Runs on other members that have not counted.
-    abandoned: Span,
+    pub(super) abandoned: BTreeMap<PeerId, Span>,
     longest: Span,
 }
 
@@ -93,7 +95,9 @@ impl SlotTimes {
     }
 
     pub(super) fn add_abandoned(&mut self, run: &Run) {
-        self.abandoned += run.peer.map_or(Span::ZERO, |_| run.length());
+        if let Some(peer) = run.peer {
+            *self.abandoned.entry(peer).or_default() += run.length();
+        }
     }
 
     /// Returns the time that a layer has taken of this many slots.
@@ -121,6 +125,7 @@ pub(crate) struct Circumstances {
     pub(crate) jobs: Option<u32>,
     /// Reason why calls were no longer answered early.
     pub(crate) ended_because: Option<String>,
+    pub(crate) names: Names,
 }
 
 /// Cause of idle slots.
@@ -134,8 +139,8 @@ pub(crate) enum IdleCause {
     NoWorker,
     /// Workers had thunks, and did not start them.
     NotStarted,
-    /// Runs on workers took this much longer than here, or were abandoned after that time.
-    SlowWorkers(Span),
+    /// Runs on workers, most of all on this one, were slower than here or in vain. That has cost this much elapsed time.
+    SlowWorkers(String, Span),
     /// Leases waited for their inputs and outputs.
     Transfers,
     /// This machine planned steps more slowly than they ran.
@@ -178,7 +183,10 @@ fn costs(
 ) -> Vec<(IdleCause, Span)> {
     let times = &summary.slots;
     let of = |layer| times.of(layer, slots);
-    let delay = times.abandoned + summary.alone.delay_of_workers;
+    let delays = summary.delays();
+    let delay = delays.values().copied().sum::<Span>();
+    let slowest = delays.iter().max_by_key(|(_, time)| **time);
+    let slowest = slowest.map(|(member, _)| name_in(&facts.names, member)).unwrap_or_default();
     let is_long = times.longest.permille_of(summary.elapsed.into()) >= 667;
     // More unfinished thunks than jobs show that calls did not wait.
     let limit = match (facts.jobs, &facts.ended_because) {
@@ -195,8 +203,10 @@ fn costs(
     let stalled = summary.parts.abandoned + (times.longest - summary.alone.longest).min(delay);
     let late = dependencies.min(stalled.saturating_mul(slots - 1));
     let inputs = of(Layer::Leased).min(times.inputs);
+    // Delays of different slots pass at the same time, and no worker can shorten the longest step.
+    let lost = ((delay + late) / slots).min(Span::from(summary.elapsed) - summary.alone.longest);
     let mut all = vec![
-        (IdleCause::SlowWorkers(delay), delay + late),
+        (IdleCause::SlowWorkers(slowest, lost), delay + late),
         (IdleCause::Transfers, inputs + times.outputs),
         (IdleCause::NotStarted, of(Layer::Leased) - inputs),
         (
@@ -223,7 +233,7 @@ impl IdleCause {
             Self::NoEngine => "no-engine",
             Self::NoWorker => "no-worker",
             Self::NotStarted => "not-started",
-            Self::SlowWorkers(_) => "slow-workers",
+            Self::SlowWorkers(..) => "slow-workers",
             Self::Planning => "planning",
             Self::Transfers => "transfers",
             Self::LongStep(_) => "long-step",
@@ -241,16 +251,22 @@ impl fmt::Display for IdleCause {
         f.write_str("slots idled because ")?;
         match self {
             Self::NoThunks(calls) => {
-                write!(f, "{calls} calls were local or watched; `mesh stats` shows why")
+                write!(f, "{calls} steps could run only on this machine; `mesh stats` shows why")
             }
-            Self::NoEngine => f.write_str("no worker can isolate thunks; run `mesh doctor` there"),
+            Self::NoEngine => f.write_str("no worker can isolate steps; run `mesh doctor` there"),
             Self::NoWorker => f.write_str(
                 "workers did not take the steps: they are paused or busy, or lack a fitting engine or \
                  platform; see `mesh peers`",
             ),
-Self::NotStarted => f.write_str("workers took steps and did not start them; `mesh top` shows what they do"),
-Self::SlowWorkers(time) => write!(f, "busy or slow workers held steps up for {} s; --trace FILE shows which", time.s()),
-Self::Planning => f.write_str("this machine planned steps more slowly than they ran"),
+            Self::NotStarted => f.write_str(
+                "workers took steps and did not start them; `mesh top` shows what they do",
+            ),
+            Self::SlowWorkers(name, time) => write!(
+                f,
+                "busy or slow workers, most of all {name}, delayed the build by about {} s",
+                time.s().max(1)
+            ),
+            Self::Planning => f.write_str("this machine planned steps more slowly than they ran"),
             Self::Transfers => {
                 f.write_str("steps waited for file transfers; --trace FILE shows which")
             }

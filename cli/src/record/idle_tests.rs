@@ -6,13 +6,14 @@ use mesh_protocol::random::Random;
 use super::*;
 use crate::record::Setting;
 use crate::record::saving::Speeds;
-use crate::record::script::{BUILD, Script, Step, local_call, usage};
+use crate::record::script::{BUILD, LAB, Script, Step, local_call, usage};
 
 fn hint_if(script: Script, change: impl FnOnce(&mut Circumstances)) -> Option<IdleCause> {
     let mut facts = Circumstances {
         own_slots: 2,
         other_slots: 6,
         has_engine: true,
+        names: [(LAB.to_string(), "lab".to_owned())].into(),
         ..Circumstances::default()
     };
     change(&mut facts);
@@ -89,10 +90,13 @@ fn transfers_are_named_only_as_far_as_workers_have_measured_them() {
 fn a_slow_worker_is_named_whether_or_not_its_run_counts() {
     let mut overtaken = healthy();
     overtaken.overtaken(19_000..20_000);
-    assert_eq!(hint(overtaken), Some(IdleCause::SlowWorkers(Span::from_s(20))));
     let mut starved = healthy();
     starved.step(Step { cpu: 1000, ..Step::on_lab(0, 20_000) });
-    assert_eq!(hint(starved), Some(IdleCause::SlowWorkers(Span::from_s(19))));
+    // Each takes 20 s in place of 4 s.
+    for found in [overtaken, starved].map(hint) {
+        let Some(IdleCause::SlowWorkers(name, delay)) = found else { panic!("{found:?}") };
+        assert!(name == "lab" && delay.ms().abs_diff(16_000) < 1000, "{name}: {delay:?}");
+    }
 }
 
 #[test]

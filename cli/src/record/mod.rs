@@ -148,6 +148,7 @@ impl Record {
             alone: self.costs.alone(parts, speeds),
             unfinished: self.total().saturating_sub(self.summary.thunks),
             reused_thunks: self.thunks.reused(),
+            editors: self.thunks.editors(),
             ..self.summary.clone()
         }
     }
@@ -233,8 +234,17 @@ impl Record {
         summary.cpu_time += usage.cpu_time;
         if *has_succeeded {
             summary.work += usage.wall_time;
+        } else if let Subject::Thunk { planned, thunk, .. } = &run.subject
+            && !self.thunks.tool(*planned).is_empty()
+        {
+            let function = &thunk.spec().function;
+            summary.failed_calls.insert((
+                function.working_directory.as_str().to_owned(),
+                function.arguments.clone(),
+            ));
         }
         summary.slots.add_finished(run);
+        summary.command_workers.extend(run.member_name().and_then(|_| run.member()));
         // The time for which a submitted job has run is no part of this session.
         if !matches!(run.subject, Subject::Command(CommandEnd { id: None, .. })) {
             self.costs.add_run(run, *usage);

@@ -46,15 +46,15 @@ pub(crate) struct Speeds {
 }
 
 /// The time that this machine alone would have needed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Alone {
     pub(crate) time: Span,
     /// Cost of the longest step.
     pub(crate) longest: Span,
     /// True if steps of a tool that has never run here took much longer than their processor time.
     pub(crate) is_lower_bound: bool,
-    /// Time by which runs on other members exceeded their costs.
-    pub(crate) delay_of_workers: Span,
+    /// Time by which the runs on each other member exceeded their costs.
+    pub(crate) delays: BTreeMap<String, Span>,
 }
 
 /// Times of some steps, in seconds.
@@ -220,7 +220,8 @@ impl Costs {
         let mut tools = Vec::from_iter(&self.tools);
         tools.sort_by(|a, b| a.1.here.wall.sum.total_cmp(&b.1.here.wall.sum));
         tools.iter().for_each(|(name, tool)| tool.calibrate(name, speeds));
-        let [mut cpu, mut longest, mut unexplained, mut delay] = [0.0; 4];
+        let [mut cpu, mut longest, mut unexplained] = [0.0; 3];
+        let mut delays: BTreeMap<String, Span> = BTreeMap::new();
         let mut spread = self.own_share(parts);
         for (name, tool) in tools {
             cpu += tool.here.cpu.sum;
@@ -238,7 +239,8 @@ impl Costs {
                 if stretch.is_none() {
                     unexplained += steps.wall.spread - times.spread;
                 } else if has_run {
-                    delay += (steps.wall.sum - times.sum * factor * speed).max(0.0);
+                    *delays.entry(member.clone()).or_default() +=
+                        span((steps.wall.sum - times.sum * factor * speed).max(0.0));
                 }
             }
         }
@@ -250,7 +252,7 @@ impl Costs {
             time,
             longest: span(longest),
             is_lower_bound: unexplained > (seconds(time) / 5.0).max(1.0),
-            delay_of_workers: span(delay),
+            delays,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The totals of a session, and the closing line of a build.
+//! The totals of a session, and the closing line of a build that scripts read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -150,6 +150,11 @@ pub(crate) struct Summary {
     pub(crate) failed: u64,
     /// Names of the thunks whose results were reused.
     pub(crate) reused_thunks: BTreeSet<ThunkName>,
+    /// Directories and arguments of the tool calls whose own programs have failed. After a rollback, `failed` has such a
+    /// call twice, and also the steps that needed it.
+    pub(crate) failed_calls: BTreeSet<(String, Vec<String>)>,
+    /// Thunks of tools that change the output of another step, each with its tool.
+    pub(crate) editors: BTreeMap<ThunkName, &'static str>,
     /// Further thunks that were planned, but have no result.
     pub(crate) unfinished: u64,
     /// Runs that failed because of a machine and were repeated.
@@ -180,6 +185,8 @@ pub(crate) struct Summary {
     pub(crate) probes: u64,
     pub(crate) commands: Counts,
     pub(crate) tests: Counts,
+    /// Ids or names of the other members that have run commands.
+    pub(crate) command_workers: BTreeSet<String>,
     /// Commands whose results are not remembered, by reason.
     pub(crate) uncacheable: BTreeMap<String, u64>,
     /// Commands that came back, by the first reasons.
@@ -234,6 +241,15 @@ impl Summary {
         self.alone.time.ms().cast_signed() - Span::from(self.elapsed).ms().cast_signed()
     }
 
+    /// Returns the time of slots that each worker has lost, in runs that were slower than here or in vain.
+    pub(crate) fn delays(&self) -> BTreeMap<String, Span> {
+        let mut all = self.alone.delays.clone();
+        for (peer, time) in &self.slots.abandoned {
+            *all.entry(peer.to_string()).or_default() += *time;
+        }
+        all
+    }
+
     /// Returns the counts of a tool, unless there are too many tools.
     pub(super) fn tool(&mut self, tool: &str) -> Option<&mut ToolCounts> {
         let has_room = self.tools.len() < TOOLS_KEPT || self.tools.contains_key(tool);
@@ -249,6 +265,13 @@ impl Summary {
                 counted(self.commands.elsewhere, "watched call")
             ));
         }
+        notes.extend(self.command_notes());
+        notes
+    }
+
+    /// Returns why commands came back to this machine, or will run again.
+    pub(crate) fn command_notes(&self) -> Vec<String> {
+        let mut notes = Vec::new();
         for ((cause, reason), count) in &self.returned {
             let hint = if *cause == ReturnCause::Network {
                 "; other members have no network (see --network)"

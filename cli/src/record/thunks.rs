@@ -6,7 +6,7 @@
 //! to the other name. When that thunk ends, one share counts as its result, and the others as reused, because
 //! they ran nothing.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use mesh_events::{Event, LeaseUpdate};
@@ -21,6 +21,9 @@ use crate::ui::printable;
 
 /// Maximum number of names of a step: as it was planned, with values as inputs, and relocated.
 const VARIANTS_MAX: usize = 3;
+
+/// Tools that change a file which another step has made.
+const EDITORS: [&str; 3] = ["objcopy", "ranlib", "strip"];
 
 /// Result of a thunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -127,6 +130,13 @@ impl Thunks {
             variants.take(VARIANTS_MAX).find_map(|it| it.end) == Some(ThunkEnd::Reused)
         };
         self.names.keys().filter(is_reused).copied().collect()
+    }
+
+    /// Returns the thunks of [`EDITORS`], each with its tool.
+    pub(super) fn editors(&self) -> BTreeMap<ThunkName, &'static str> {
+        let editor =
+            |it: &Name| EDITORS.into_iter().find(|tool| it.label.tool.as_deref() == Some(*tool));
+        self.names.iter().filter_map(|(name, it)| Some((*name, editor(it)?))).collect()
     }
 
     fn unfinished(&mut self, name: ThunkName) -> Option<&mut Name> {

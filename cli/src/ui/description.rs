@@ -1,5 +1,6 @@
 //! Short texts for thunks and commands.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
@@ -68,4 +69,33 @@ fn describe_tool(thunk: &Thunk) -> Option<String> {
 /// Shortens text and replaces control characters, so that it fits on a line and cannot control the terminal.
 pub(crate) fn printable(text: &str) -> String {
     crate::commands::one_line(&String::from_iter(text.chars().take(DESCRIPTION_CHARS)))
+}
+
+/// Leaves out the directories of the paths in a text, the longest first, until it has at most `room` bytes.
+pub(crate) fn with_file_names(text: &str, room: usize) -> String {
+    const OMITTED: &str = "...";
+    let directory = |word: &str| {
+        let start = word.len() - word.trim_start_matches(['(', '"', '\'']).len();
+        start..word.trim_end_matches('/').rfind('/').unwrap_or(start)
+    };
+    let mut words = Vec::from_iter(text.split(' ').map(str::to_owned));
+    let mut paths = Vec::from_iter(words.iter_mut().filter(|it| !it.starts_with('-')));
+    paths.sort_by_key(|it| Reverse(directory(it).len()));
+    let mut length = text.len();
+    for path in paths {
+        let part = directory(path);
+        if length > room && part.len() > OMITTED.len() {
+            length -= part.len() - OMITTED.len();
+            path.replace_range(part, OMITTED);
+        }
+    }
+    words.join(" ")
+}
+
+/// Returns true for the name of a source or a header.
+pub(crate) fn is_source(path: &Path) -> bool {
+    const SUFFIXES: &str =
+        "asm c c++ cc cpp cppm cu cxx f f03 f08 f90 f95 for h hh hpp hxx inc inl ixx m mm rs s";
+    path.extension()
+        .is_some_and(|found| SUFFIXES.split(' ').any(|it| found.eq_ignore_ascii_case(it)))
 }

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-pub(crate) use description::{command_line, describe, printable};
+pub(crate) use description::{command_line, describe, is_source, printable, with_file_names};
 pub(crate) use job_line::JobLine;
 use mesh_events::{Event, Events};
 use mesh_protocol::peer::PeerId;
@@ -35,7 +35,8 @@ use parking_lot::Mutex;
 use screen::Screen;
 use ticker::Ticker;
 
-use crate::views::Account;
+use crate::record::Summary;
+use crate::views::{Account, closing};
 
 /// Interval between lines of progress where there is no live block.
 const LINE_EVERY: Duration = Duration::from_secs(5);
@@ -172,6 +173,11 @@ impl BuildConsole {
         if self.0.mode.verbosity == Verbosity::Normal {
             self.0.screen.lock().print_line(&inert::inert(format_args!("mesh: {text}\n")));
         }
+    }
+
+    /// Writes the closing line of a session that has forced thunks.
+    pub(crate) fn sum_up(&self, summary: &Summary, code: u8) {
+        closing::lines(summary, Some(code), summary).iter().for_each(|line| self.note(line));
     }
 
     /// Hides the block while `work` writes whole lines to standard output.

@@ -134,7 +134,7 @@ mod tests {
         assert!(writes.take().is_empty(), "the callers did not wait for the terminal");
         console.0.draw(Instant::now(), (100, 24));
         let up = "\r\x1b[1A\x1b[J";
-        let held = block.replace("  0 done", "  accepts no thunks: paused by its owner  0 done");
+        let held = block.replace("  0 done", "  accepts no steps: paused by its owner  0 done");
         let expected = [format!("{up}mesh: lab connected\n{block}"), format!("{up}{held}")];
         assert_eq!(writes.take(), expected);
         console.print_line("mesh: stopping");

@@ -1,13 +1,12 @@
 //! Text of the progress output, as pure functions of the state and the time.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
 use mesh_protocol::peer::PeerId;
 
-use super::printable;
+use super::{printable, with_file_names};
 use crate::commands::short;
 use crate::record::Record;
 use crate::record::runs::Run;
@@ -24,7 +23,7 @@ const PLAIN: &str = "\x1b[0m";
 /// there is a call.
 ///
 /// ```text
-/// [120/352] 34%  1.9/s  ETA 0:02:01  12 reused  0 local
+/// [120/352] 34%  1.9/s  ETA 0:02:01  12 cached
 ///   12.3s cc src/foo.c
 ///    0.5s lab: cc src/bar.c
 /// ```
@@ -47,7 +46,7 @@ pub(super) fn render(
             peer.map(|peer| names.get(&peer).map_or_else(|| short(peer), |name| printable(name)));
         let place = name.map(|name| format!(" {name}:")).unwrap_or_default();
         let room = width.saturating_sub(1 + columns(&age) + columns(&place) + 1);
-        let rest = format!("{place} {}", with_file_name(description, room));
+        let rest = format!("{place} {}", with_file_names(description, room));
         push_line(&mut block, &age, &rest, width, colour.then_some(DIM));
     }
     block
@@ -81,11 +80,13 @@ fn status(state: &Record, now: Instant) -> String {
         let seconds = (rest as f64 / rate).round() as u64;
         let _ = write!(text, "  {rate:.1}/s  ETA {}", clock(Duration::from_secs(seconds)));
     }
-    let _ = write!(text, "  {} reused", counts.reused);
+    let _ = write!(text, "  {} cached", counts.reused);
     if counts.failed > 0 {
         let _ = write!(text, "  {} failed", counts.failed);
     }
-    let _ = write!(text, "  {} local", counts.local);
+    if counts.local > counts.probes {
+        let _ = write!(text, "  {} not cacheable", counts.local - counts.probes);
+    }
     text
 }
 
@@ -119,16 +120,6 @@ pub(super) fn push_line(
     }
     block.push_str(cut(rest, room - columns(shown)));
     block.push('\n');
-}
-
-/// Shortens a description that does not fit to its tool and the name of its last file.
-fn with_file_name(description: &str, room: usize) -> Cow<'_, str> {
-    let parts =
-        description.split_once(' ').and_then(|(tool, rest)| Some((tool, rest.rsplit_once('/')?.1)));
-    match parts {
-        Some((tool, name)) if columns(description) > room => format!("{tool} .../{name}").into(),
-        _ => description.into(),
-    }
 }
 
 /// Returns the longest prefix that certainly fits.

@@ -44,7 +44,7 @@ fn half_done() -> (Record, Instant) {
 fn the_block_shows_counts_rate_and_running_steps() {
     let (state, now) = half_done();
     let expected = "\
-[120/352] 34%  1.9/s  ETA 0:02:02  12 reused  0 local
+[120/352] 34%  1.9/s  ETA 0:02:02  12 cached
   12.3s cc src/121.c
    0.5s lab: cc src/122.c
 ";
@@ -58,7 +58,7 @@ fn the_block_is_empty_before_the_first_call() {
     let mut state = Record::new(now, BUILD);
     assert_eq!(render(&state, now, 80, true), "");
     state.plan(name(1), "cc a.c");
-    assert_eq!(render(&state, now, 80, false), "[0/1] 0%  0 reused  0 local\n");
+    assert_eq!(render(&state, now, 80, false), "[0/1] 0%  0 cached\n");
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn lines_are_narrower_than_the_terminal() {
         }
     }
     let block = render(&state, begin, 19, false);
-    assert_eq!(block, "[0/1] 0%  0 reused\n   0.0s wide 漢字\n");
+    assert_eq!(block, "[0/1] 0%  0 cached\n   0.0s wide 漢字\n");
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn colour_adds_only_escape_sequences() {
     state.add(now, &event(ThunkEvent::Failed(name(121), failure)));
     let block = render(&state, now, 80, true);
     assert!(block.starts_with("\x1b[1;31m[121/352]\x1b[0m 34%"), "{block:?}");
-    assert!(block.contains("  12 reused  1 failed  0 local\n"), "{block:?}");
+    assert!(block.contains("  12 cached  1 failed\n"), "{block:?}");
     assert!(line(&state).contains("12 reused, 1 failed, 0 local"), "{}", line(&state));
 }
 

@@ -84,16 +84,15 @@ pub(super) fn render(work: &ServedWork, now: Instant, width: usize, colour: bool
     running.sort_by_key(|running| running.since);
     for ServedThunk { since, text } in running.into_iter().take(STEPS_SHOWN) {
         let age = format!("{:>6.1}s", now.saturating_duration_since(*since).as_secs_f64());
+        let text = super::with_file_names(text, width.saturating_sub(age.len() + 2));
         push_line(&mut block, &age, &format!(" {text}"), width, colour.then_some(DIM));
     }
     block
 }
 
 fn status(work: &ServedWork) -> String {
-    let pause = work
-        .pause_reason
-        .map(|reason| format!("  accepts no thunks: {reason}"))
-        .unwrap_or_default();
+    let pause =
+        work.pause_reason.map(|reason| format!("  accepts no steps: {reason}")).unwrap_or_default();
     let mut text = format!(" for others{pause}  {} done", work.done);
     if work.failed > 0 {
         text += &format!("  {} without result", work.failed);

@@ -51,7 +51,7 @@ fn the_block_shows_the_oldest_thunks_first_with_their_members() {
     work.on_event(at(13_000), &ended(LAB, 1, None));
     work.on_event(at(13_000), &NodeNotice::Held(Some(SharingLimit::InUse)));
     let rest =
-        "  accepts no thunks: in use by its owner  2 done  1 without result  1 member connected\n";
+        "  accepts no steps: in use by its owner  2 done  1 without result  1 member connected\n";
     assert_eq!(seen(&work, at(13_000), 120), format!("0 running for others{rest}"));
     assert_eq!(seen(&work, at(13_000), 11), "0 running \n");
     let coloured = render(&work, at(13_000), 11, true);

@@ -89,7 +89,7 @@ fn the_block_follows_the_size_of_the_terminal() {
     console.0.draw(now, (10, 24));
     console.0.draw(now, (80, 1));
     let up = "\r\x1b[1A\x1b[J";
-    let whole = "[0/1] 0%  0 reused  0 local\n".to_owned();
+    let whole = "[0/1] 0%  0 cached\n".to_owned();
     assert_eq!(writes.take(), [whole, format!("{up}[0/1] 0% \n"), up.to_owned()]);
 }
 
@@ -99,7 +99,7 @@ fn the_block_is_hidden_while_another_program_writes_to_the_terminal() {
     let draw = || console.0.draw(Instant::now(), (80, 24));
     console.events().emit(&Event::Planned(name(1), "cc a.c".to_owned()));
     draw();
-    let block = "[0/1] 0%  0 reused  0 local\n";
+    let block = "[0/1] 0%  0 cached\n";
     let (one, two) = (console.hide_block(), console.hide_block());
     draw();
     drop(one);

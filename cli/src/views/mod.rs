@@ -1,6 +1,7 @@
 //! The views of a session's [`Record`]: its report, its trace, its timeline for `mesh top` and the dashboard, and its part
-//! of the statistics. [`crate::ui`] has those on the terminal.
+//! of the statistics. [`crate::ui`] shows its progress.
 
+pub(crate) mod closing;
 mod lease_times;
 pub(crate) mod report;
 mod sent;
@@ -19,6 +20,7 @@ use mesh_protocol::name::ThunkName;
 use mesh_store::Store;
 use parking_lot::Mutex;
 
+use self::closing::Closing;
 use self::report::{BuildFacts, Report, Traffic, check_destinations};
 use self::sent::{Sent, SentLedger};
 use self::timeline::{TimelineWriter, Totals};
@@ -165,7 +167,8 @@ impl Account {
         let build = ending.build.unwrap_or_default();
         let totals = Totals::of(summary);
         if let Some(timeline) = &mut books.timeline {
-            let mut notes = summary.notes();
+            let mut notes =
+                Closing::new(summary, ending.code).logged(books.record.setting.has_single_calls);
             notes.extend(build.idle.as_ref().map(ToString::to_string));
             timeline.add_causes(&ending.causes);
             timeline.finish(ending.code, totals, &notes);

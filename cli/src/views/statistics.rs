@@ -96,9 +96,9 @@ impl CommandCounts {
         let all = self.reused + self.here + self.elsewhere;
         let lines = [
             row(name, all, 0),
-            row("  reused", self.reused, all),
+            row("  cached", self.reused, all),
             row("  run here", self.here, all),
-            row("  run on members", self.elsewhere, all),
+            row("  on other machines", self.elsewhere, all),
         ];
         lines.into_iter().filter(move |_| all > 0)
     }
@@ -176,21 +176,21 @@ impl Statistics {
         let mut lines = vec![
             format!("{:<20}{:>8}", "builds", self.builds),
             format!("{:<20}{:>8}", "time saved", saving_text(self.saved_ms)),
-            format!("{:<20}{:>8}", "thunks", self.thunks),
-            row("  reused, own", self.reused.saturating_sub(self.learned)),
-            row("  reused, members'", self.learned),
+            format!("{:<20}{:>8}", "steps", self.thunks),
+            row("  cached here", self.reused.saturating_sub(self.learned)),
+            row("  cached by others", self.learned),
             row("  run here", self.executed.saturating_sub(self.elsewhere)),
-            row("  run on members", self.elsewhere),
+            row("  on other machines", self.elsewhere),
             row("  failed", self.failed),
-            format!("{:<20}{:>8}", "path-bound", self.path_bound.values().sum::<u64>()),
+            format!("{:<20}{:>8}", "tied to their path", self.path_bound.values().sum::<u64>()),
         ];
         lines.extend(frequent(&self.path_bound));
         if self.watched_count > 0 {
             let (count, reused) = (self.watched_count, self.watched_reused);
-            lines.push(format!("{:<20}{count:>8}  {reused} reused", "watched calls"));
+            lines.push(format!("{:<20}{count:>8}  {reused} cached", "recorded steps"));
             lines.extend(frequent(&self.watched));
         }
-        lines.push(format!("{:<20}{:>8}", "local calls", self.local_count));
+        lines.push(format!("{:<20}{:>8}", "not cacheable", self.local_count));
         lines.extend(frequent(&self.local));
         lines.extend(self.commands.lines("commands"));
         lines.extend(frequent(&self.not_remembered));
@@ -198,14 +198,17 @@ impl Statistics {
         let mut tools: Vec<_> = self.tools.iter().collect();
         tools.sort_by_key(|(_, counts)| std::cmp::Reverse(counts.run + counts.reused));
         if !tools.is_empty() {
-            lines.push(format!("{:<20}{:>8}{:>14}{:>8}", "tools", "thunks", "reused", "local"));
+            lines.push(format!(
+                "{:<20}{:>8}{:>14}{:>15}",
+                "tools", "steps", "cached", "not cacheable"
+            ));
         }
         for (tool, ToolCounts { run, reused, local }) in tools.into_iter().take(TOOLS_SHOWN) {
             let thunks = run + reused;
             let share = percent(*reused, thunks);
-            lines.push(format!("  {tool:<18}{thunks:>8}{reused:>7}{share:>7}{local:>8}"));
+            lines.push(format!("  {tool:<18}{thunks:>8}{reused:>7}{share:>7}{local:>15}"));
         }
-        lines.push(format!("store     {} of {}", size(store.bytes), size(store.quota_bytes)));
+        lines.push(format!("cache     {} of {}", size(store.bytes), size(store.quota_bytes)));
         lines
     }
 }
@@ -311,14 +314,14 @@ mod tests {
         statistics.add(&summary, 0);
         assert_eq!((statistics.builds, statistics.thunks, statistics.local_count), (1, 8, 6));
         let lines = statistics.lines(StoreSize { bytes: 1 << 30, quota_bytes: 20 << 30 });
-        assert_eq!(lines[3], "  reused, own              6   75 %");
+        assert_eq!(lines[3], "  cached here              6   75 %");
         let wanted = [
-            "local calls                6",
+            "not cacheable              6",
             "                           4  b",
             "                           2  a",
-            "tools                 thunks        reused   local",
-            "  cc                       8      6   75 %       6",
-            "store     1.0 GiB of 20.0 GiB",
+            "tools                  steps        cached  not cacheable",
+            "  cc                       8      6   75 %              6",
+            "cache     1.0 GiB of 20.0 GiB",
         ];
         assert_eq!(lines[lines.len() - 6..], wanted);
     }

@@ -107,3 +107,65 @@ fn control_characters_in_a_name_stay_text() {
         assert!(said.contains("[42m.c") && !said.contains('\x1b'), "{words:?}: {said:?}");
     }
 }
+
+#[test]
+fn each_of_the_steps_that_write_one_file_is_compared_with_its_like() {
+    let rules = "p: l.a\n\tgcc -o p l.a $(X)\n\tstrip p\nl.a: a.o\n\tar qc $@ $^\n\tranlib $@\n";
+    let project = Project::made([("Makefile", rules), ("a.c", "int main() {}\n")]);
+    let mesh = MeshHome::new();
+    let root = project.directory().canonicalize().unwrap();
+    let changed = |name| format!("{} has changed", root.join(name).display());
+    project.build(With::Lazy(&mesh), "make").ok();
+    assert_eq!(explain(&project, &mesh, "l.a")["previous"], Value::Null);
+    for name in ["b", "c"] {
+        project.edit(&format!("echo 'int {name} = 1;' >> a.c; rm a.o l.a p"));
+        project.build(With::Lazy(&mesh), "make").ok();
+        for (file, input) in [("l.a", "a.o"), ("p", "l.a")] {
+            assert_eq!(
+                explain(&project, &mesh, file)["differences"],
+                serde_json::json!([changed(input)])
+            );
+        }
+    }
+    project.edit("rm p");
+    project.build(With::Lazy(&mesh), "make X=-Wl,-z,now").ok();
+    let last: Value = serde_json::from_str(&mesh.ok(["explain", "--json"])).unwrap();
+    let wanted = [("it reads the output of a step that ran", 1), ("new argument: -Wl,-z,now", 1)];
+    assert_eq!(last["reasons"], serde_json::json!(wanted));
+}
+
+#[test]
+fn the_last_build_and_its_sources_are_explained() {
+    let rules =
+        "all:\n\tmkdir -p out; cd out; gcc -MD -c ../src/a.c -o x.o\n\tgcc -c b.c\n\tgcc -c t.c\n";
+    let project = Project::made([
+        ("Makefile", rules),
+        ("src/a.c", "#include \"a.h\"\n"),
+        ("src/a.h", "int a;\n"),
+        ("b.c", "int b;\n"),
+        ("t.c", "char *t = __TIMESTAMP__;\n"),
+    ]);
+    let mesh = MeshHome::new();
+    let none = mesh.run(["explain"]);
+    assert!(none.code != Some(0) && none.stderr.contains("`mesh make`"), "{none:?}");
+    project.build(With::Lazy(&mesh), "make").ok();
+    project.edit("echo 'int c;' >> src/a.h");
+    project.build(With::Lazy(&mesh), "make").ok();
+    let said = mesh.ok(["explain"]);
+    for part in [
+        "make (succeeded)",
+        " s: 1 cached, 2 here",
+        "1 not cacheable (gcc t.c): uses __TIMESTAMP__",
+        "1 step: src/a.h has changed\n    cc ../src/a.c",
+    ] {
+        assert!(said.contains(part), "{part}: {said}");
+    }
+    for source in ["src/a.c", "src/a.h"] {
+        assert_eq!(explain(&project, &mesh, source), explain(&project, &mesh, "out/x.o"));
+    }
+    assert!(explain(&project, &mesh, "t.c")["local"].is_object());
+
+    let beside = project.outside().join("b.o").display().to_string();
+    project.build(With::Lazy(&mesh), &format!("gcc -c b.c -o {beside}")).ok();
+    assert!(explain(&project, &mesh, &beside)["thunk"].is_string());
+}

@@ -1,6 +1,7 @@
 //! Progress on a terminal, and the plain output that a file gets instead.
 
 mod interactive;
+mod summary;
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
@@ -163,7 +164,7 @@ fn a_terminal_shows_running_thunks_and_then_a_summary() {
     writeln!(stdin, "{quick}\n{endless}").unwrap();
 
     let step = |line: &str| line.ends_with("s sh -c while :; do :; done");
-    let status = |line: &str| line.starts_with("[") && line.ends_with(" 0 local");
+    let status = |line: &str| line.starts_with("[") && line.contains(" 0 cached");
     let both = |terminal: &Terminal| terminal.line(step).and(terminal.line(status)).is_some();
     assert!(terminal.show_until(both), "{:?}", terminal.raw);
     // While more thunks may come, the block remains and adapts to the width of the terminal.
@@ -180,7 +181,8 @@ fn a_terminal_shows_running_thunks_and_then_a_summary() {
     assert_eq!(warned, "warned");
     assert!(failed.ends_with("failed: it ran out of time"), "{failed}");
     assert!(
-        closing.starts_with("mesh: 2 thunks, 1 run, 0 reused, 1 failed, 0 local, "),
+        closing.starts_with("mesh: 2 steps in ")
+            && closing.ends_with(" s: 0 cached, 1 here, 1 failed"),
         "{closing}"
     );
     assert_eq!(error, "mesh: no result for 1 line");
@@ -196,7 +198,7 @@ fn the_output_of_a_build_appears_above_the_progress_block() {
     let own = slave.try_clone().unwrap();
     let mut child = command.stdin(Stdio::null()).stdout(own).stderr(slave).spawn().unwrap();
     drop(command);
-    let status = |line: &str| line.starts_with("[") && line.ends_with(" 0 local");
+    let status = |line: &str| line.starts_with("[") && line.contains(" 0 cached");
     let step = |line: &str| line.ends_with("s cc many.c");
     let both = |terminal: &Terminal| terminal.line(step).and(terminal.line(status)).is_some();
     assert!(terminal.show_until(both), "{:?}", terminal.raw);
@@ -207,7 +209,10 @@ fn the_output_of_a_build_appears_above_the_progress_block() {
     let [commands @ .., closing, ""] = &lines[..] else { panic!("{lines:#?}") };
     let plain = project.build(With::Plain, "make -B").ok().finished.stdout;
     assert_eq!(commands, plain.lines().collect::<Vec<_>>());
-    assert!(closing.starts_with("mesh: 6 thunks, 6 run, 0 reused, 0 local, "), "{closing}");
+    assert!(
+        closing.starts_with("mesh: 6 steps in ") && closing.ends_with(" s: 0 cached, 6 here"),
+        "{closing}"
+    );
 }
 
 /// Typed text cannot be read twice, so a build must not read it while it may still be rolled back.
@@ -254,7 +259,10 @@ fn output_without_a_capable_terminal_has_no_escapes() {
         terminal.raw
     };
     let dumb = run(&["force", "-"], "dumb");
-    assert!(dumb.starts_with("warned\r\nmesh: 1 thunk, 1 run, 0 reused, 0 local, "), "{dumb:?}");
+    assert!(
+        dumb.starts_with("warned\r\nmesh: 1 step in ") && dumb.ends_with("0 cached, 1 here\r\n"),
+        "{dumb:?}"
+    );
     assert!(!dumb.contains('\x1b'), "{dumb:?}");
     assert_eq!(run(&["force", "--quiet", "-"], "xterm"), "");
     let piped = mesh.run_with(["force", "-"], format!("{thunk}\n").as_bytes());
@@ -289,7 +297,7 @@ fn a_node_shows_the_thunks_that_it_runs_and_their_requesters() {
     let both = |terminal: &Terminal| terminal.line(step).and(terminal.line(status)).is_some();
     assert!(terminal.show_until(both), "{:?}", terminal.raw);
     worker.ok(["pause"]);
-    let held = |line: &str| line.contains("for others  accepts no thunks: paused by its owner  ");
+    let held = |line: &str| line.contains("for others  accepts no steps: paused by its owner  ");
     assert!(terminal.show_until(|terminal| terminal.line(held).is_some()), "{:?}", terminal.raw);
     assert_eq!(forcing.wait().unwrap().code(), Some(1));
     let nothing = |line: &str| line.ends_with(" 1 without result  1 member connected");

@@ -24,3 +24,16 @@ fn a_build_and_explain_name_the_difference_from_a_member_that_has_left() {
     let said = checkouts.said(user, "third", "mesh make -s CFLAGS=-O1");
     assert!(said.contains("3 misses: n1 has built without the argument -O1"), "{said}");
 }
+
+#[test]
+fn map_paths_is_named_in_place_of_its_arguments() {
+    let (members, checkouts) = (idle_members(2), Checkouts::new());
+    ["first", "second"].into_iter().for_each(|name| checkouts.units(name, 2));
+    checkouts.write("second", [(".mesh.toml", "[build]\nmap-paths = true\n")]);
+    let line = "mesh make -s CFLAGS=-g; mesh explain u0.c";
+    checkouts.said(members.home(1), "first", line);
+    let said = checkouts.said(members.home(0), "second", line);
+    assert!(said.contains("n1 built without map-paths") && !said.contains("prefix-map"), "{said}");
+    let said = checkouts.said(members.home(1), "first", line);
+    assert!(said.contains("n0 built with map-paths"), "{said}");
+}

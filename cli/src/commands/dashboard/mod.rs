@@ -5,10 +5,8 @@
 //! machines. `ssh -L` gives that.
 
 mod access;
-mod causes;
 mod latest;
 
-use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +15,14 @@ use hyper::header::{self, HeaderValue};
 use hyper::http::request::Parts;
 use hyper::{Response, StatusCode};
 use mesh_node::http::{self, Limits};
-use mesh_node::net::membership::Membership;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use self::access::Token;
 use self::latest::Latest;
+use super::explain::causes;
 use super::runtime::{self, Termination};
-use super::{pool_feed, print_line};
+use super::{members, pool_feed, print_line};
 use crate::args::DashboardArgs;
 use crate::config::home;
 use crate::error::CliError;
@@ -133,28 +131,13 @@ fn builds(home: &Path, path: &str) -> Option<String> {
     Some(match Vec::from_iter(path.split('/'))[..] {
         ["builds"] => json!(Vec::from_iter(timeline::recent(home))).to_string(),
         ["builds", id] => {
-            let names = names(home);
-            timeline(id)?.to_json(|member| match names.get(member) {
-                Some(name) => name.clone(),
-                None if is_id(member) => member[..16].to_owned(),
-                None => member.to_owned(),
-            })
+            let names = members::saved_names();
+            timeline(id)?.to_json(|member| members::name_in(&names, member))
         }
-        ["builds", id, "causes"] => causes::of_build(&timeline(id)?).to_string(),
+        ["builds", id, "causes"] => causes::of_build(&timeline(id)?).to_json().to_string(),
         ["builds", id, "causes", step] => {
             json!(causes::of_step(&timeline(id)?, step.parse().ok()?)?).to_string()
         }
         _ => return None,
     })
-}
-
-/// Returns the names of the members by their ids.
-fn names(home: &Path) -> HashMap<String, String> {
-    let membership = Membership::open(home).ok().flatten();
-    let members = membership.iter().flat_map(|it| it.members());
-    members.map(|(peer, it)| (peer.to_string(), it.certificate.member.grant.name.clone())).collect()
-}
-
-fn is_id(member: &str) -> bool {
-    member.len() == 64 && member.bytes().all(|it| it.is_ascii_hexdigit())
 }

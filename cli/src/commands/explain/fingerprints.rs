@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use mesh_frontend::own_paths::NEUTRAL_ROOT;
 use mesh_protocol::codec::{Format, Message};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
@@ -14,7 +15,7 @@ use mesh_protocol::thunk::Thunk;
 use mesh_store::{Store, files};
 use serde::{Deserialize, Serialize};
 
-use super::{Content, Inputs};
+use super::{Content, Inputs, arguments};
 
 /// Files in the root of a project, of which the first one identifies it.
 const BUILD_FILES: [&str; 8] = [
@@ -60,6 +61,10 @@ pub(super) struct Step {
     outputs: Vec<u64>,
     /// Descriptions of its arguments and variables, by their fingerprints.
     words: BTreeMap<u32, String>,
+    /// Fingerprints of arguments that show that a step has used `map-paths`.
+    marks_of_maps: [u32; 2],
+    /// Fingerprints of the arguments that `map-paths` has added to this one.
+    maps: BTreeSet<u32>,
     /// Paths of its inputs, each with its fingerprint and that of its content.
     files: Vec<(String, u64, u32)>,
 }
@@ -67,6 +72,8 @@ pub(super) struct Step {
 /// Difference between a step and that of another member.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Difference {
+    /// Only one of the steps has used `map-paths`; true if that is the other one.
+    MapPaths(bool),
     /// The other step lacks this argument or variable.
     Word(String),
     /// This file has another content.
@@ -83,6 +90,8 @@ impl Difference {
     /// Returns the words for the difference from the step of a member.
     pub(super) fn text(&self, member: &str) -> String {
         match self {
+            Self::MapPaths(true) => format!("{member} built with map-paths"),
+            Self::MapPaths(false) => format!("{member} built without map-paths"),
             Self::Word(word) => format!("{member} has built without {word}"),
             Self::Content(path) => format!("{path} differs from that of {member}"),
             Self::FurtherWords => format!("{member} has built with further arguments or variables"),
@@ -116,6 +125,8 @@ impl Project {
 
     pub(super) fn step(&self, store: &Store, thunk: &Thunk) -> Step {
         let function = &thunk.spec().function;
+        let maps =
+            arguments(thunk).1.into_iter().map(|word| self.hash(["", word]) as u32).collect();
         let arguments =
             function.arguments.iter().map(|word| (["", word], format!("the argument {word}")));
         let variables = function.environment.iter();
@@ -129,7 +140,16 @@ impl Project {
             Some((own.unwrap_or(&path).to_owned(), place, content))
         });
         let outputs = thunk.spec().outputs.values().map(|it| self.hash([it.path.as_str(), ""]));
-        Step { outputs: outputs.take(1).collect(), words: words.collect(), files: files.collect() }
+        let marks_of_maps = ["-fdebug-prefix-map", "--remap-path-prefix"].map(|option| {
+            self.hash(["", &format!("{option}={}={NEUTRAL_ROOT}", self.root)]) as u32
+        });
+        Step {
+            marks_of_maps,
+            maps,
+            outputs: outputs.take(1).collect(),
+            words: words.collect(),
+            files: files.collect(),
+        }
     }
 }
 
@@ -148,7 +168,12 @@ impl Fingerprints {
     pub(super) fn compare(&self, step: &Step) -> Option<Vec<Difference>> {
         let theirs = step.outputs.iter().find_map(|path| self.steps.get(path))?;
         let words = step.words.iter().filter(|(word, _)| !theirs.contains(word));
+        let have_maps = step.marks_of_maps.iter().any(|it| theirs.contains(it));
+        let words = words.filter(|(word, _)| have_maps || !step.maps.contains(word));
         let mut all = Vec::from_iter(words.map(|(_, text)| Difference::Word(text.clone())));
+        if have_maps == step.maps.is_empty() {
+            all.push(Difference::MapPaths(have_maps));
+        }
         if all.is_empty() && theirs.len() > step.words.len() {
             all.push(Difference::FurtherWords);
         }

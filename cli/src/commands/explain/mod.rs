@@ -1,6 +1,9 @@
-//! `mesh explain`: why a step ran, or would run.
+//! `mesh explain`: why the steps of a build ran, or why one would run.
 
+pub(super) mod causes;
 mod fingerprints;
+mod last_build;
+mod sources;
 mod team;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,6 +13,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use mesh_frontend::Call;
+use mesh_frontend::own_paths::NEUTRAL_ROOT;
 use mesh_protocol::name::{OutputRef, ThunkName, ValueName};
 use mesh_protocol::thunk::{InputMode, OutputObject, Source, Thunk};
 use mesh_protocol::tree::TreeEntry;
@@ -25,6 +29,7 @@ use crate::config::{self, BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::history::{self, History, Origin};
 use crate::record::summary::{LocalCall, WatchedCall};
+use crate::ui::is_source;
 use crate::{exit, tool_call};
 
 /// Maximum number of differences that are shown to people.
@@ -38,12 +43,20 @@ const CHANGED: &str = "has changed";
 pub(crate) fn run(store: &Store, args: &ExplainArgs) -> Result<(), CliError> {
     match &args.file {
         Some(file) => explain_file(store, &absolute(file)?, args.json),
+        None if args.command.is_empty() => last_build::explain(args.json),
         None => explain_command(store, &args.command, args.json),
     }
 }
 
 fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> {
-    let history = History::of(file)?.unwrap_or_default();
+    let knows = |history: &History| {
+        let mut words = history.local.iter().flat_map(|call| &call.argv);
+        history.outputs.contains_key(file) || words.any(|word| Path::new(word) == file)
+    };
+    let history = match History::of(file)?.unwrap_or_default() {
+        own if knows(&own) || own.local.iter().any(|call| may_make(call, file)) => own,
+        own => History::recent()?.find(knows).unwrap_or(own),
+    };
     let recorder = Recorder::new(store.clone(), &home::directory()?);
     let repeatable = super::pool::repeatable_tools()?;
     let made = recorder
@@ -54,13 +67,42 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
         made.as_ref().is_some_and(|(standing, _)| standing.has_made_content)
             && file.metadata().is_ok_and(|found| found.mtime() > origin.at_s.cast_signed())
     };
-    let Some(origin) = history.outputs.get(file).filter(|origin| !is_replaced(origin)) else {
-        return explain_local(&history, file, made.as_ref(), json);
-    };
-    let nearest = thunk(store, origin.thunk)
+    if let Some(origin) = history.outputs.get(file).filter(|origin| !is_replaced(origin)) {
+        return explain_step(store, &history, (file, origin), json);
+    }
+    if made.is_none()
+        && is_source(file)
+        && let Some((history, output)) = sources::output_of(store, &history, file)?
+    {
+        if !json {
+            print_line(format_args!("It was compiled into {}.", output.display()))?;
+        }
+        return explain_step(store, &history, (&output, &history.outputs[&output]), json);
+    }
+    explain_local(&history, file, made.as_ref(), json)
+}
+
+/// Explains the last step that has written a file.
+fn explain_step(
+    store: &Store,
+    history: &History,
+    (file, origin): (&Path, &Origin),
+    json: bool,
+) -> Result<(), CliError> {
+    let mut nearest = thunk(store, origin.thunk)
         .ok()
         .filter(|_| !origin.is_repeated)
-        .and_then(|new| nearest(store, &history, file, (origin.thunk, &new)));
+        .and_then(|new| nearest(store, history, file, (origin.thunk, &new)));
+    // For `ranlib`, only the library has changed. The step that has made it knows why.
+    if let Some(Nearest { differences: lines, .. }) = &mut nearest
+        && let Some(at) = lines.iter().position(|it| *it == format!("{} {CHANGED}", file.display()))
+        && let Some(maker) = history.maker_of(file).filter(|it| it.thunk != origin.thunk)
+        && let Some(Ok(old)) = maker.previous.map(|it| thunk(store, it))
+        && let Ok(new) = thunk(store, maker.thunk)
+        && let causes @ [_, ..] = &differences(store, &old, &new)[..]
+    {
+        lines.splice(at..=at, causes.iter().cloned());
+    }
     let colleague = history::root_of(file)
         .filter(|_| !origin.reused)
         .and_then(|root| team::compare(store, root, &thunk(store, origin.thunk).ok()?));
@@ -73,19 +115,21 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
             "differences": nearest.map(|nearest| nearest.differences),
         }));
     }
-    let what = if origin.reused { "Its result was reused" } else { "The step ran" };
+    let what = if origin.reused { "Its result came from the cache" } else { "The step ran" };
     match &nearest {
         Some(nearest) => nearest.print(what, file)?,
         None if origin.is_repeated => {
             print_line(format_args!(
-                "{what} again with the same inputs: the memo had no result for them."
+                "{what} again with the same inputs: the cache had no result for them."
             ))?;
         }
         None if origin.reused => {
-            print_line(format_args!("{what}: the memo had the result of the same step."))?;
+            print_line(format_args!("{what}: the same step has run before."))?;
         }
         None => {
-            print_line(format_args!("{what}: no earlier build in this home has made the file."))?;
+            print_line(format_args!(
+                "{what}: no earlier build on this machine has made the file."
+            ))?;
         }
     }
     colleague.iter().try_for_each(print_colleague)?;
@@ -154,8 +198,8 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
                 call.program.ends_with(name) || is_watched && name == mesh_supervisor::KNOWN_TOOLS
             };
             let (outcome, words) = match settings.watch.value.iter().any(is_named) {
-                true => ("watched", "be watched"),
-                false => ("local", "run without mesh"),
+                true => ("watched", "run while mesh records its files, unless it is cached"),
+                false => ("local", "not be cacheable"),
             };
             return match json {
                 true => print_line(serde_json::json!({"outcome": outcome, "reason": reason})),
@@ -196,11 +240,13 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
     }
     match &nearest {
         _ if step.is_known => {
-            print_line("The memo has the result, so the call would run nothing.")?
+            print_line("The cache has the result, so the call would run nothing.")?
         }
-        _ if has_run => print_line("The call would run: the memo no longer has its result.")?,
+        _ if has_run => print_line("The call would run: the cache no longer has its result.")?,
         Some(nearest) => nearest.print("The call would run", &made)?,
-        None => print_line("The call would run: no earlier build in this home has made its file.")?,
+        None => {
+            print_line("The call would run: no earlier build on this machine has made its file.")?
+        }
     }
     colleague.iter().try_for_each(print_colleague)?;
     print_path_dependence(step.path_bound.as_deref())
@@ -250,8 +296,11 @@ fn nearest(
             .map(|thunk| (file.clone(), thunk))
             .collect::<Vec<_>>()
     };
+    let last = history.outputs.get(file);
+    // A step that has not run yet may be the like of any that writes the file.
+    let maker = history.maker_of(file).filter(|_| last.is_some_and(|it| it.thunk != name));
     let mut known: Vec<(PathBuf, ThunkName)> =
-        history.outputs.get(file).into_iter().flat_map(|origin| steps(file, origin)).collect();
+        last.into_iter().chain(maker).flat_map(|origin| steps(file, origin)).collect();
     if known.is_empty() {
         let others = history
             .outputs
@@ -274,19 +323,27 @@ fn explain_local(
     json: bool,
 ) -> Result<(), CliError> {
     let describe = |call: &LocalCall, words: &str| {
-        print_line(format_args!("The call {words}: {}.", call.reason))?;
+        print_line(format_args!("The step {words}: {}.", call.reason))?;
         print_line(format_args!("  {}", call.argv.join(" ")))
     };
     let describe_watched = |it: &WatchedCall| {
         describe(
             &it.call,
-            if it.reused { "was watched, and its result was reused" } else { "was watched" },
+            if it.reused {
+                "came from the cache; mesh records its files"
+            } else {
+                "ran while mesh recorded its files for the cache"
+            },
         )
     };
     let writer = history.watched.iter().find(|it| it.outputs.iter().any(|path| path == file));
     let local = history.local.iter().find(|call| may_make(call, file)).filter(|_| writer.is_none());
-    let watched =
-        || history.watched.iter().find(|it| it.outputs.is_empty() && may_make(&it.call, file));
+    let watched = || {
+        history
+            .watched
+            .iter()
+            .find(|it| (it.outputs.is_empty() || is_source(file)) && may_make(&it.call, file))
+    };
     if let Some((standing, maker)) = made.filter(|(it, _)| it.has_made_content || local.is_none()) {
         let writer = writer.filter(|it| {
             it.call.argv.iter().skip(1).map(OsStr::new).eq(maker.words.iter().skip(1))
@@ -301,14 +358,13 @@ fn explain_local(
     }
     match (local, writer.or_else(watched)) {
         (Some(call), _) if json => print_line(serde_json::json!({"file": file, "local": call})),
-        (Some(call), _) => describe(call, "ran without mesh"),
+        (Some(call), _) => describe(call, "was not cacheable"),
         (_, Some(it)) if json => print_line(serde_json::json!({"file": file, "watched": it})),
         (_, Some(it)) => describe_watched(it),
         (None, None) => {
-            let text = format!("no build in this home has made {}", file.display());
-            Err(CliError::new(exit::NOT_FOUND, text).hint(
-                "name a file that a build step, or a command that mesh remembers, has written",
-            ))
+            let text = format!("no build on this machine has made or compiled {}", file.display());
+            Err(CliError::new(exit::NOT_FOUND, text)
+                .hint("name a source or an output; `mesh explain` alone explains the last build"))
         }
     }
 }
@@ -333,14 +389,27 @@ pub(super) fn absolute(file: &Path) -> Result<PathBuf, CliError> {
     Ok(real.join(file.file_name().unwrap_or_default()))
 }
 
+/// Returns the arguments of a step: those of its call, and those that `map-paths` has appended.
+fn arguments(thunk: &Thunk) -> (BTreeSet<&String>, BTreeSet<&String>) {
+    const MAPS: [&str; 3] = ["-fdebug-prefix-map=", "-fmacro-prefix-map=", "--remap-path-prefix="];
+    let words = &thunk.spec().function.arguments;
+    let is_mapped = words.iter().any(|word| word.ends_with(NEUTRAL_ROOT));
+    words.iter().partition(|word| !(is_mapped && MAPS.iter().any(|it| word.starts_with(it))))
+}
+
 /// Returns one line for each difference between two thunks.
 pub(super) fn differences(store: &Store, old: &Thunk, new: &Thunk) -> Vec<String> {
     let mut lines = Vec::new();
     let (before, after) = (&old.spec().function, &new.spec().function);
-    let words = |words: &[String]| words.iter().cloned().collect::<BTreeSet<_>>();
-    let (had, has) = (words(&before.arguments), words(&after.arguments));
+    let [(had, had_maps), (has, has_maps)] = [old, new].map(arguments);
+    if had_maps.is_empty() != has_maps.is_empty() {
+        lines.push(format!("map-paths is now {}", !has_maps.is_empty()));
+    }
     lines.extend(has.difference(&had).map(|word| format!("new argument: {word}")));
     lines.extend(had.difference(&has).map(|word| format!("argument removed: {word}")));
+    if lines.is_empty() && had_maps != has_maps {
+        lines.push("the arguments map other paths".to_owned());
+    }
     if lines.is_empty() && before.arguments != after.arguments {
         lines.push("the arguments have another order".to_owned());
     }
@@ -357,9 +426,9 @@ pub(super) fn differences(store: &Store, old: &Thunk, new: &Thunk) -> Vec<String
     };
     compare(&mut lines, "", &known(&old), &known(&new), |old, new| match (old, new) {
         (Content::Known(_), Content::Known(_)) => CHANGED,
-        _ => "comes from another step, and the memo no longer has its bytes",
+        _ => "comes from another step, and the cache no longer has its bytes",
     });
-    lines.extend(lost.iter().map(|it| format!("the store no longer lists the inputs below {it}")));
+    lines.extend(lost.iter().map(|it| format!("the cache no longer lists the inputs below {it}")));
     lines
 }
 

@@ -189,7 +189,10 @@ impl Misses {
             Difference::Content(path) | Difference::Unread(path) => {
                 self.is_first || path.starts_with('/')
             }
-            Difference::Word(_) | Difference::FurtherWords | Difference::Unlisted => true,
+            Difference::MapPaths(_)
+            | Difference::Word(_)
+            | Difference::FurtherWords
+            | Difference::Unlisted => true,
         }
     }
 

@@ -14,6 +14,7 @@ use crate::error::CliError;
 use crate::exit;
 use crate::record::Summary;
 use crate::ui::{JobLine, Verbosity, escaped, stderr};
+use crate::views::closing::{self, Closing};
 
 /// Number of tests that `--explain` names for each reason, unless it is `--verbose`.
 const NAMES_SHOWN: usize = 5;
@@ -172,20 +173,27 @@ impl<'a> Report<'a> {
         for result in self.results.iter().filter(|result| is_notable(result)) {
             stderr::write_line(format_args!("mesh: {}", Headline(result)));
         }
-        let counts = [
+        let verdicts = [
             (self.count(|it| it.verdict == Verdict::Passed), "passed", true),
             (steps.failed as usize, "failed", false),
             (self.count(TestResult::is_flaky), "flaky", false),
             (self.count(|it| it.verdict == Verdict::Skipped), "skipped", false),
             (self.total - self.results.len(), "cancelled", false),
+        ];
+        let places = [
             (steps.run as usize, "run", true),
             (steps.elsewhere as usize, "by other members", false),
             (steps.reused as usize, "cached", true),
         ];
-        let shown = counts.iter().filter(|(count, _, is_always)| *is_always || *count > 0);
-        let shown: Vec<String> = shown.map(|(count, what, _)| format!("{count} {what}")).collect();
+        let [verdicts, places] = [&verdicts[..], &places[..]].map(|counts| {
+            let shown = counts.iter().filter(|(count, _, is_always)| *is_always || *count > 0);
+            Vec::from_iter(shown.map(|(count, what, _)| format!("{count} {what}"))).join(", ")
+        });
         let (tests, seconds) = (counted(self.total, "test"), summary.elapsed.as_secs_f64());
-        stderr::write_line(format_args!("mesh: {tests}, {}, {seconds:.1} s", shown.join(", ")));
+        stderr::write_line(match closing::is_for_people() {
+            true => format!("mesh: {}; {verdicts}", Closing::new(summary, None).places()),
+            false => format!("mesh: {tests}, {verdicts}, {places}, {seconds:.1} s"),
+        });
     }
 
     /// Writes the JUnit file for the end of the run. It has a failure or an error unless the run succeeds.

@@ -12,6 +12,7 @@
 use std::cmp::Reverse;
 
 use mesh_node::activity::{MemberRow, Pool, StepRow};
+use mesh_protocol::sched::lease::WaitReason;
 use ratatui::buffer::Buffer;
 use ratatui::layout::{Constraint, Layout, Rect};
 use ratatui::style::{Color, Style, Stylize};
@@ -20,6 +21,7 @@ use ratatui::widgets::{Paragraph, Row, Table, Widget};
 
 use crate::commands::{counted, one_line, size};
 use crate::record::saving::saving_text;
+use crate::ui::with_file_names;
 use crate::views::timeline::{Build, Totals};
 
 /// Colours of requesters. Their letters tell them apart without colours, and beyond these.
@@ -83,7 +85,7 @@ impl View {
     fn draw_pool(&mut self, pool: &Pool, area: Rect, buffer: &mut Buffer) {
         let warnings =
             pool.warnings.iter().map(|it| Line::from(format!("warning: {}", one_line(it))).red());
-        let steps = Vec::from_iter(warnings.chain(step_lines(&pool.steps)));
+        let steps = Vec::from_iter(warnings.chain(step_lines(pool, area.width.into())));
         let room = (usize::from(area.height) + 1).saturating_sub(FIXED_LINES);
         self.shown = pool.members.len().min(room - steps.len().min(room * 2 / 5));
         self.first = self.first.min(pool.members.len() - self.shown);
@@ -115,7 +117,7 @@ pub(super) fn plain(pool: &Pool, builds: &[Build]) -> String {
     text_of(&buffer)
 }
 
-/// Formats a build: `succeeded: 40 run, 32 on others, 7 reused, saved 12s: mesh make`.
+/// Formats a build: `succeeded: 7 cached, 8 here, 32 on others, saved 12s: mesh make`.
 fn build_line(Build { state, start, totals, .. }: &Build) -> String {
     let Totals { run, elsewhere, reused, saved_ms, saved_is_lower_bound, .. } =
         totals.unwrap_or_default();
@@ -123,7 +125,8 @@ fn build_line(Build { state, start, totals, .. }: &Build) -> String {
     let saved =
         saved_ms.map(|it| format!(", saved {}{bound}", saving_text(it))).unwrap_or_default();
     format!(
-        "{state}: {run} run, {elsewhere} on others, {reused} reused{saved}: {}",
+        "{state}: {reused} cached, {} here, {elsewhere} on others{saved}: {}",
+        run.saturating_sub(elsewhere),
         one_line(&start.command)
     )
 }
@@ -149,8 +152,12 @@ fn totals(pool: &Pool) -> Line<'static> {
         0 => String::new(),
         away => format!(" ({away} away)"),
     };
+    let fetching = match fetching(pool) {
+        0 => String::new(),
+        slots => format!(", {slots} fetching inputs"),
+    };
     Line::from(format!(
-        "{}{away}   {} of {} busy   {} waiting   {}/s",
+        "{}{away}   {} of {} busy{fetching}   {} waiting   {}/s",
         counted(pool.members.len() + pool.omitted_members, "member"),
         sum(busy),
         counted(sum(|it| it.slots.into()), "slot"),
@@ -158,6 +165,17 @@ fn totals(pool: &Pool) -> Line<'static> {
         size(sum(|it| it.received_per_s)),
     ))
     .bold()
+}
+
+/// Returns the number of slots that run nothing, and have a step that has not started.
+fn fetching(pool: &Pool) -> u64 {
+    let of = |member: &MemberRow| {
+        let is_there =
+            |it: &&StepRow| it.stage == "leased" && it.member.as_ref() == Some(&member.name);
+        let free = u64::from(member.slots).saturating_sub(busy(member));
+        free.min(pool.steps.iter().filter(is_there).count() as u64)
+    };
+    pool.members.iter().filter(|it| it.reason.is_none()).map(of).sum()
 }
 
 fn busy(member: &MemberRow) -> u64 {
@@ -243,18 +261,18 @@ fn slots(member: &MemberRow, width: u64) -> Line<'static> {
 }
 
 /// Returns a line for each reason why steps wait, and then one for each step that has a lease.
-fn step_lines(steps: &[StepRow]) -> Vec<Line<'static>> {
+fn step_lines(pool: &Pool, width: usize) -> Vec<Line<'static>> {
     let line = |step: &StepRow, text: String| {
-        Line::from(vec![
-            mark(step.mark, 1),
-            format!(" {:>4}s {}", step.age_s, one_line(&text)).into(),
-        ])
+        let text = format!(" {:>4}s {}", step.age_s, one_line(&text));
+        Line::from(vec![mark(step.mark, 1), with_file_names(&text, width.saturating_sub(1)).into()])
     };
     let (mut waiting, mut leased): (Vec<_>, Vec<_>) =
-        steps.iter().partition(|it| it.stage == "waits");
+        pool.steps.iter().partition(|it| it.stage == "waits");
     waiting.sort_by_key(|it| (&it.reason, Reverse(it.age_s)));
     let reasons = waiting.chunk_by(|a, b| a.reason == b.reason).map(|same| {
         let (reason, others) = (same[0].reason.as_deref().unwrap_or_default(), same.len() > 1);
+        let is_fetching = reason == WaitReason::Busy.to_string() && fetching(pool) > 0;
+        let reason = if is_fetching { "slots are busy or fetching inputs" } else { reason };
         line(
             same[0],
             format!(
@@ -325,6 +343,18 @@ STEPS
 A    4s waits, all slots that fit are busy: cc c.c, and others
 A   12s lab: cc a.c";
         assert_eq!(plain(&pool(0), &[]), expected);
+    }
+
+    #[test]
+    fn slots_that_fetch_inputs_are_counted_and_long_paths_keep_their_names() {
+        let mut pool = pool(0);
+        pool.steps[0].stage = "leased".to_owned();
+        pool.steps[0].text = format!("c++ {}/strtod.cc", "/deep".repeat(20));
+        let text = plain(&pool, &[]);
+        for part in ["busy, 1 fetching inputs", "busy or fetching inputs", "lab: c++ .../strtod.cc"]
+        {
+            assert!(text.contains(part), "{text}");
+        }
     }
 
     #[test]

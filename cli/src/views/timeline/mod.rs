@@ -1,4 +1,4 @@
-//! Logs of recent builds, for `mesh top` and `mesh dashboard`: when and where each step ran.
+//! Logs of recent builds, for `mesh explain`, `mesh top` and `mesh dashboard`: when and where each step ran.
 //!
 //! Each build has one file in `MESH_HOME/timelines`, with one [`Line`] of JSON after the other. The build appends to it
 //! and locks it, so that a long build needs no memory for its log, and a reader can follow it. Nothing depends on these
@@ -57,20 +57,20 @@ enum Line {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Start {
     pub(crate) command: String,
-    directory: String,
+    pub(crate) directory: String,
     /// Milliseconds since 1970.
-    at_ms: u64,
+    pub(crate) at_ms: u64,
 }
 
 /// One run. Times are in microseconds since the start of the build.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Step {
-    text: String,
+    pub(crate) text: String,
     begin: u64,
     end: u64,
     machine: usize,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    failure: Option<String>,
+    pub(crate) failure: Option<String>,
     /// Earlier step whose output it reads, and which ends the longest chain of such steps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) after: Option<u32>,
@@ -104,7 +104,7 @@ pub(crate) struct Totals {
     pub(crate) saved_ms: Option<i64>,
     pub(crate) saved_is_lower_bound: bool,
     work_ms: u64,
-    time_ms: Parts<u64>,
+    pub(crate) time_ms: Parts<u64>,
 }
 
 impl Totals {
@@ -153,8 +153,8 @@ pub(crate) struct End {
     code: Option<u8>,
     #[serde(flatten)]
     totals: Totals,
-    /// Hints, and reasons for local calls.
-    notes: Vec<String>,
+    /// The summary for people, and hints.
+    pub(crate) notes: Vec<String>,
 }
 
 /// Returns the logs of a home, the newest first.

@@ -17,19 +17,19 @@ const EDGE_BYTES: u64 = 8 << 10;
 /// A build without its steps.
 #[derive(Debug, Serialize)]
 pub(crate) struct Build {
-    id: String,
+    pub(crate) id: String,
     #[serde(flatten)]
     pub(crate) start: Start,
     /// `running`, `succeeded`, `failed` or `interrupted`.
     pub(crate) state: &'static str,
-    end: Option<End>,
+    pub(crate) end: Option<End>,
     /// The latest totals, also before the end.
     pub(crate) totals: Option<Totals>,
 }
 
 /// A build with its steps.
 pub(crate) struct Timeline {
-    build: Build,
+    pub(crate) build: Build,
     /// Ids or names of the other members.
     members: Vec<String>,
     pub(crate) steps: Vec<Step>,

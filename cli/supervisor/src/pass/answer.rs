@@ -134,7 +134,9 @@ impl Answerer<'_> {
         {
             return match self.watch(&call, &origin, streams, reason) {
                 Ok(done) => CallReply::Done(done),
-                Err(text) => self.local(&call, pid, cause_of(reason, LocalCause::Caller), text),
+                Err(text) => {
+                    self.local(&call, pid, cause_of(&call, reason, LocalCause::Caller), text)
+                }
             };
         }
         self.answer_planned(&call, key, planned, origin)
@@ -168,7 +170,7 @@ impl Answerer<'_> {
                 let reply = self.local(
                     call,
                     origin.pid,
-                    cause_of(&reason, LocalCause::Unmodelled),
+                    cause_of(call, &reason, LocalCause::Unmodelled),
                     &reason,
                 );
                 let error = match reason {

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::OnceLock;
 
 use mesh_events::{Event, Events, LocalCause};
-use mesh_frontend::LocalReason;
+use mesh_frontend::{Call, LocalReason};
 use mesh_watch::Pid;
 use mesh_watch::process::exits::Exits;
 
@@ -49,12 +49,19 @@ impl LocalCalls {
 }
 
 /// Classifies the reason of a frontend. `otherwise` is for a gap in a model.
-pub(super) fn cause_of(reason: &LocalReason, otherwise: LocalCause) -> LocalCause {
+pub(super) fn cause_of(call: &Call, reason: &LocalReason, otherwise: LocalCause) -> LocalCause {
     match reason {
         LocalReason::Question(_) | LocalReason::Conftest | LocalReason::TemporarySource(_) => {
             LocalCause::Probe
         }
         LocalReason::SpecialOutput(path) if path == "/dev/null" => LocalCause::Probe,
+        // Cargo and build scripts test rustc in this way, and makefiles the options of a compiler.
+        LocalReason::StandardInput
+            if call.program.ends_with("rustc")
+                || call.arguments.iter().any(|it| it == "/dev/null") =>
+        {
+            LocalCause::Probe
+        }
         LocalReason::UnknownCompiler(_) if otherwise == LocalCause::Unmodelled => {
             LocalCause::UnknownCompiler
         }

@@ -261,7 +261,7 @@ impl Answerer<'_> {
             Some(text) => self.pass.context.local_calls.report(
                 None,
                 &call.arguments,
-                cause_of(reason, LocalCause::Uncacheable),
+                cause_of(call, reason, LocalCause::Uncacheable),
                 text,
             ),
             None => {

@@ -140,6 +140,9 @@ fn chromium_shows_the_pool_during_a_build_and_then_its_critical_path_and_causes(
     drop(browser);
     let mut other = Browser::open(address.as_str().unwrap()).unwrap();
     other.wait_for("text('#build-list [aria-pressed=true]').startsWith('interrupted')");
+    other.wait_for(
+        "/mesh .*make.* in \\/.*, interrupted/s.test(text('#build-title').replace(/\\s+/g, ' '))",
+    );
 }
 
 #[test]

@@ -7,7 +7,7 @@ use mesh_protocol::name::ThunkName;
 use mesh_store::Store;
 use serde_json::{Value, json};
 
-use crate::commands::explain::differences;
+use super::differences;
 use crate::commands::resolve::thunk;
 use crate::config::home::open_store;
 use crate::views::timeline::{Redaction, Timeline};
@@ -18,30 +18,49 @@ const COMPARED: usize = 100;
 /// Maximum number of reasons for a step, and for a build.
 const REASONS_MAX: usize = 12;
 
-/// Returns the most frequent reasons, each with its number of steps, and the number of steps that were not compared.
-pub(super) fn of_build(timeline: &Timeline) -> Value {
+/// Reasons why the steps of a build ran.
+pub(crate) struct Causes {
+    /// The most frequent reasons, each with the numbers of its steps.
+    pub(super) reasons: Vec<(String, Vec<usize>)>,
+    /// Number of the changed steps that were not compared.
+    pub(super) skipped: usize,
+}
+
+impl Causes {
+    pub(crate) fn to_json(&self) -> Value {
+        let reasons =
+            Vec::from_iter(self.reasons.iter().map(|(reason, steps)| (reason, steps.len())));
+        json!({ "reasons": reasons, "skipped": self.skipped })
+    }
+}
+
+pub(crate) fn of_build(timeline: &Timeline) -> Causes {
     // The changed inputs of a link would hide the edit that has caused them.
-    let (follow, mut changed): (Vec<usize>, Vec<usize>) =
-        timeline.causes.keys().partition(|it| timeline.steps[**it].after.is_some());
+    let (follow, mut changed): (Vec<usize>, Vec<usize>) = timeline
+        .causes
+        .keys()
+        .filter(|it| **it < timeline.steps.len())
+        .partition(|it| timeline.steps[**it].after.is_some());
     let all_changed = changed.len();
     changed = changed.into_iter().step_by(all_changed.div_ceil(COMPARED).max(1)).collect();
     let others = (0..timeline.steps.len()).filter(|it| !timeline.causes.contains_key(it));
     let (explainer, skipped) = (Explainer::new(timeline), all_changed - changed.len());
-    let reasons = changed.into_iter().chain(others).flat_map(|it| explainer.reasons(it));
-    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-    for reason in
-        reasons.chain(follow.iter().map(|_| "it reads the output of a step that ran".to_owned()))
-    {
-        *counts.entry(reason).or_default() += 1;
+    let compared = changed.into_iter().chain(others).map(|it| (it, explainer.reasons(it)));
+    let follow = follow
+        .into_iter()
+        .map(|it| (it, vec!["it reads the output of a step that ran".to_owned()]));
+    let mut steps: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+    for (step, reasons) in compared.chain(follow) {
+        reasons.into_iter().for_each(|reason| steps.entry(reason).or_default().push(step));
     }
-    let mut reasons = Vec::from_iter(counts);
-    reasons.sort_by_key(|(_, steps)| Reverse(*steps));
+    let mut reasons = Vec::from_iter(steps);
+    reasons.sort_by_key(|(_, steps)| Reverse(steps.len()));
     reasons.truncate(REASONS_MAX);
-    json!({ "reasons": reasons, "skipped": skipped })
+    Causes { reasons, skipped }
 }
 
 /// Returns the reasons of one step; `None` if there is no such step.
-pub(super) fn of_step(timeline: &Timeline, number: usize) -> Option<Vec<String>> {
+pub(crate) fn of_step(timeline: &Timeline, number: usize) -> Option<Vec<String>> {
     (number < timeline.steps.len()).then(|| Explainer::new(timeline).reasons(number))
 }
 
@@ -61,13 +80,13 @@ impl<'a> Explainer<'a> {
     fn reasons(&self, number: usize) -> Vec<String> {
         let reason =
             match (self.timeline.causes.get(&number), &self.timeline.steps[number].uncacheable) {
-                (_, Some(reason)) => return vec![format!("it is never remembered: {reason}")],
-                (None, None) => "no stored result had the same command and inputs",
+                (_, Some(reason)) => return vec![format!("not cacheable: {reason}")],
+                (None, None) => "no cached result had the same command and inputs",
                 (Some(cause), _) if cause.thunk == cause.previous => {
-                    "the memo no longer had its result"
+                    "the cache no longer had its result"
                 }
                 (Some(cause), _) => match self.compare(cause.previous, cause.thunk) {
-                    Some(lines) if lines.is_empty() => "the memo no longer had its result",
+                    Some(lines) if lines.is_empty() => "the cache no longer had its result",
                     Some(lines) => {
                         return lines
                             .iter()
@@ -75,7 +94,7 @@ impl<'a> Explainer<'a> {
                             .map(|it| self.redaction.apply(it))
                             .collect();
                     }
-                    None => "it has changed, and the store no longer has the details",
+                    None => "it has changed, and the cache no longer has the details",
                 },
             };
         vec![reason.to_owned()]

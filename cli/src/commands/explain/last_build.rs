@@ -1,0 +1,117 @@
+//! `mesh explain` without a file: the last build, from its log.
+
+use std::cmp::Reverse;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+use mesh_protocol::time::Span;
+
+use super::causes;
+use crate::commands::{counted, print_line};
+use crate::config::home;
+use crate::error::CliError;
+use crate::exit;
+use crate::record::elapsed::Parts;
+use crate::ui::with_file_names;
+use crate::views::closing::duration;
+use crate::views::timeline::{self, Build, Timeline};
+
+/// Maximum number of steps that are named for one reason.
+const NAMED: usize = 3;
+
+/// Width above which their files appear without directories.
+const COLUMNS: usize = 72;
+
+/// Smallest part of the elapsed time that is listed.
+const PART_MIN_MS: u64 = 50;
+
+pub(super) fn explain(json: bool) -> Result<(), CliError> {
+    let timeline = find(&home::directory()?).ok_or_else(|| {
+        CliError::new(exit::NOT_FOUND, "there is no build to explain on this machine yet").hint(
+            "build with `mesh make`, `mesh cargo build` or `mesh build -- COMMAND`; for a command of \
+             `mesh run`, name a file that it has written",
+        )
+    })?;
+    if json {
+        let mut all = causes::of_build(&timeline).to_json();
+        all["build"] = serde_json::json!(timeline.build);
+        return print_line(all);
+    }
+    let Build { start, state, end, totals, .. } = &timeline.build;
+    let now_ms = Span::from(UNIX_EPOCH.elapsed().unwrap_or_default()).ms();
+    let age = duration(now_ms.saturating_sub(start.at_ms));
+    print_line(format_args!("The last build with steps: {} ({state})", start.command))?;
+    print_line(format_args!("  started {age} ago in {}", start.directory))?;
+    let Some(end) = end else {
+        return print_line(
+            "A build records its reasons at its end. `mesh top` shows one that runs.",
+        );
+    };
+    end.notes.iter().try_for_each(|note| print_line(format_args!("  {note}")))?;
+    let all = 0..timeline.steps.len();
+    let failed = Vec::from_iter(all.filter(|it| timeline.steps[*it].failure.is_some()));
+    if !failed.is_empty() {
+        print_line(format_args!("\nFailed: {}", named(&timeline, &failed)))?;
+    }
+    print_section("Why steps ran:", &reasons(&timeline))?;
+    print_section("Where the time went:", &times(totals.unwrap_or_default().time_ms))
+}
+
+/// Returns the last build in or above the project around the working directory, or else the last one of this machine.
+fn find(home: &Path) -> Option<Timeline> {
+    let root = mesh_recorder::root_of(&std::env::current_dir().unwrap_or_default());
+    let is_here = |build: &Build| {
+        let directory = Path::new(&build.start.directory);
+        directory.starts_with(&root) || root.starts_with(directory)
+    };
+    let build = timeline::recent(home).find(is_here).or_else(|| timeline::recent(home).next())?;
+    Timeline::read(home, &build.id)
+}
+
+fn print_section(heading: &str, lines: &[String]) -> Result<(), CliError> {
+    if !lines.is_empty() {
+        print_line(format_args!("\n{heading}"))?;
+    }
+    lines.iter().try_for_each(|line| print_line(format_args!("  {line}")))
+}
+
+fn reasons(timeline: &Timeline) -> Vec<String> {
+    let mut causes = causes::of_build(timeline);
+    // An edit precedes its consequences.
+    causes.reasons.sort_by_key(|(_, steps)| steps.first().copied());
+    let mut lines = Vec::new();
+    for (reason, steps) in &causes.reasons {
+        lines.push(format!("{}: {reason}", counted(steps.len(), "step")));
+        lines.push(format!("  {}", named(timeline, steps)));
+    }
+    if causes.skipped > 0 {
+        let steps = counted(causes.skipped, "more step");
+        lines.push(format!("{steps} changed; `mesh explain FILE` explains each"));
+    }
+    lines
+}
+
+/// Names the first of the steps with these numbers.
+fn named(timeline: &Timeline, steps: &[usize]) -> String {
+    let mut texts =
+        Vec::from_iter(steps.iter().take(NAMED).map(|it| timeline.steps[*it].text.as_str()));
+    // After a rollback, a step fails twice.
+    texts.dedup();
+    texts.extend((steps.len() > NAMED).then_some("…"));
+    with_file_names(&texts.join(", "), COLUMNS)
+}
+
+/// Returns the parts of the elapsed time, the largest first.
+fn times(time_ms: Parts<u64>) -> Vec<String> {
+    let mut parts = [
+        (time_ms.runs, "steps ran"),
+        (time_ms.abandoned, "steps ran whose results were not used"),
+        (time_ms.transfers, "files crossed a network link"),
+        (time_ms.planning, "mesh looked for inputs, or restored cached results"),
+        (time_ms.waiting, "steps waited for a free core"),
+        (time_ms.scripts, "the build tool, steps that are not cacheable, and the start of mesh"),
+    ];
+    parts.sort_by_key(|(ms, _)| Reverse(*ms));
+    let listed = parts.into_iter().filter(|(ms, _)| *ms >= PART_MIN_MS);
+    listed.map(|(ms, what)| format!("{:>6.1} s  {what}", ms as f64 / 1000.0)).collect()
+}
