@@ -22,6 +22,7 @@ use crate::error::CliError;
 use crate::exit;
 use crate::record::summary::{Counts, Unit};
 use crate::ui::{JobLine, Verbosity, escaped, stderr};
+use crate::views::closing;
 
 /// Maximum exit code that counts failures, as in GNU parallel.
 const FAILURES_MAX: u64 = 101;
@@ -47,6 +48,11 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
         store.find_only_recent();
     }
     let xargs = Xargs::new(options_of(args, is_resumed)?)?;
+    let warnings = xargs.warnings();
+    let warn = || {
+        let shown = warnings().into_iter().filter(|_| !args.quiet);
+        super::pool::note_all(shown.map(|it| escaped(&it)));
+    };
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
     let template = args.command.split(|word| separator(word).is_some()).next();
     let (mut options, account) =
@@ -55,6 +61,7 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
         for words in xargs.commands(options.policy.jobs) {
             print_bytes(&[mesh_runner::xargs::line_of(&words?).as_bytes(), b"\n"].concat())?;
         }
+        warn();
         return Ok(exit::SUCCESS);
     }
     account.list_in(options.home.clone());
@@ -76,6 +83,7 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
         View { args, line: JobLine::new(verbosity), begin: Instant::now(), percent: None };
     let ended = runtime.block_on(xargs.execute((&mut runner, stage), model, log, &mut view));
     view.line.close();
+    warn();
     let code = ended.map(|counts| {
         runner.signalled.unwrap_or(match (args.halt, counts.first_failure) {
             (Halt::Soon(1) | Halt::Now(1), Some(code)) => code,
@@ -85,8 +93,9 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
     let summary = account.finish(store, code.as_ref().map_or_else(CliError::code, |code| *code))?;
     if !args.quiet && code.is_ok() {
         let seconds = summary.elapsed.as_secs_f64();
-        stderr::write_line(format_args!("mesh: {}, {seconds:.1} s", Totals(summary.steps())));
-        super::pool::note_all(summary.notes().into_iter().chain(withheld));
+        let line = format!("{}, {seconds:.1} s", Totals(summary.steps()));
+        let lines = closing::lines(&summary, code.as_ref().ok().copied(), line);
+        super::pool::note_all(lines.into_iter().chain(withheld));
     }
     code
 }

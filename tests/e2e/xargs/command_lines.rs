@@ -108,3 +108,31 @@ fn equal_commands_have_executions_of_their_own() {
         assert!(second.stdout.starts_with(&first.stdout), "{first:?} {second:?}");
     }
 }
+
+#[test]
+fn suspicious_rows_are_named_and_run_as_they_are() {
+    let (project, mesh) = (Project::made([("in", "")]), MeshHome::new());
+    let table = "--header : --colsep , echo {city}";
+    for (list, words, printed, message) in [
+        (r"a\r\nb\r\n", "echo", "a\r\nb\r\n", "rows 1, 2 have a carriage return"),
+        (r"a\rb\r", "echo", "a\rb\r\n", r"add -d '\r'"),
+        (r"a\n\nb\n", "echo", "a\n\nb\n", "row 2 has an empty item; -r skips"),
+        (r"\n\n\n\n", "echo", "\n\n\n\n", "rows 1, 2, 3 and 1 more have an empty item"),
+        (r"a \n", "echo", "a \n", "row 1 has a blank"),
+        (r"city,year\n,\n", table, "\n", "row 2 has an empty item"),
+        (r"city,year\nParis, TX,1\n", table, "Paris\n", "row 2 has another number of columns"),
+        (r"city;year\n", table, "", "the only column is \"city;year\"; try --colsep ';'"),
+        (r"City,year\n", table, "", "the columns are \"City\", \"year\""),
+    ] {
+        let done = bash(&project, &mesh, &format!("printf '{list}' | mesh xargs {words}"));
+        assert!(done.stdout == printed && done.stderr.contains(message), "{list}: {done:?}");
+    }
+    for line in [
+        r"printf 'a\n\n' | mesh xargs -r echo",
+        r"printf 'a\r\0\0' | mesh xargs -0 echo",
+        r"printf 'a\r\n' > in; mesh xargs echo < in",
+    ] {
+        let done = bash(&project, &mesh, line);
+        assert!(done.code == Some(0) && !done.stderr.contains(" row"), "{line}: {done:?}");
+    }
+}

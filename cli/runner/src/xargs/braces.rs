@@ -25,6 +25,8 @@ pub(super) enum Meaning {
     Number,
     /// Number of its slot.
     Slot,
+    /// A name that the header lacks.
+    NoColumn,
     /// The command must not run, for this reason.
     Refused(&'static str),
 }
@@ -94,7 +96,7 @@ impl<'a> Braces<'a> {
             (Some(_), None) if part_of(name.trim_ascii_start()).is_some() => LACKING,
             _ if UNKNOWN.split(' ').any(|it| it.as_bytes() == name) => LACKING,
             _ if self.is_in_path() && edits_item(name) => LACKING,
-            _ if self.looks_like_column(names) => Meaning::Refused("is no column of the header"),
+            _ if self.looks_like_column(names) => Meaning::NoColumn,
             _ => Meaning::Text,
         }
     }
@@ -143,6 +145,21 @@ impl<'a> Braces<'a> {
         let mut around = before.chain(self.after.iter().take_while(is_inside));
         around.all(|byte| byte.is_ascii_alphanumeric() || b"_-./={}".contains(byte))
     }
+}
+
+/// Describes the header to a user who has named a column that it lacks.
+pub(super) fn describe_columns(names: &[OsString]) -> String {
+    const SHOWN: usize = 12;
+    let quoted = |name: &OsString| format!("\"{:.80}\"", name.to_string_lossy());
+    let [only] = names else {
+        let more = if names.len() > SHOWN { ", …" } else { "" };
+        let shown = Vec::from_iter(names.iter().take(SHOWN).map(quoted)).join(", ");
+        return format!("the columns are {shown}{more}");
+    };
+    let separators = [(b'\t', "\\t"), (b';', ";"), (b',', ","), (b'|', "\\|")];
+    let found = separators.iter().find(|(byte, _)| only.as_bytes().contains(byte));
+    let advice = found.map(|(_, typed)| format!("; try --colsep '{typed}'")).unwrap_or_default();
+    format!("the only column is {}{advice}", quoted(only))
 }
 
 /// Returns true if two names differ in no more than their case and a third of their letters.

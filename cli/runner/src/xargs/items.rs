@@ -10,6 +10,7 @@ use mesh_recorder::{BuildError, ErrorKind};
 use regex::bytes::Regex;
 use rustix::process::{Resource, getrlimit};
 
+use super::oddities::Oddities;
 use super::spool::Spool;
 use super::template::Template;
 use super::{Stream, refused, table};
@@ -91,10 +92,18 @@ impl Lists {
     }
 
     /// Reads the names of the columns, and returns them with the records.
-    pub(super) fn open(mut self) -> Result<(Items, Records), BuildError> {
+    pub(super) fn open(mut self, oddities: &Oddities) -> Result<(Items, Records), BuildError> {
         let (mut names, mut groups) = (Items::new(), Vec::<Records>::new());
         for List { content, is_linked } in std::mem::take(&mut self.lists) {
+            let name = match &content {
+                ListContent::Text(it) | ListContent::Bytes(it) => Some(it.name.clone()),
+                ListContent::Words(_) => None,
+            };
             let mut records = self.records_of(content);
+            // A user who names a delimiter wants the exact bytes.
+            if let Some(name) = name.filter(|_| self.delimiter.is_none()) {
+                records = oddities.check(name, records, &self);
+            }
             if self.has_header {
                 let Some(header) = records.next().transpose()? else {
                     return Ok((Items::new(), Box::new(std::iter::empty())));
@@ -336,7 +345,7 @@ mod tests {
             fills: false,
         };
         lists
-            .open()
+            .open(&Oddities::default())
             .unwrap()
             .1
             .map(|items| items.unwrap().join(OsStr::new("")).into_string().unwrap())

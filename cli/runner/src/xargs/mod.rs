@@ -11,6 +11,7 @@ mod blocks;
 mod braces;
 mod items;
 mod occurrences;
+mod oddities;
 mod records;
 mod released;
 mod run;
@@ -30,6 +31,7 @@ use mesh_recorder::{BuildError, ErrorKind, InputBlock, RecordOptions};
 pub use self::blocks::Blocks;
 pub use self::items::{List, ListContent, Lists};
 use self::items::{Records, Size};
+use self::oddities::Oddities;
 pub use self::records::JobLog;
 pub use self::released::XargsEvent;
 pub use self::run::Started;
@@ -189,6 +191,7 @@ pub struct Xargs {
     names: Items,
     /// Words of the command line. Other items come from a list.
     typed: HashSet<OsString>,
+    oddities: Oddities,
     policy: XargsPolicy,
 }
 
@@ -197,12 +200,13 @@ impl Xargs {
     pub fn new(options: XargsOptions) -> Result<Self, BuildError> {
         let XargsOptions { command, replaced, joining, source, policy } = options;
         let mut typed = HashSet::from_iter(command.iter().cloned());
+        let oddities = Oddities::default();
         let (feed, names, width) = match source {
             Source::Blocks(blocks) => (Feed::Blocks(blocks), Items::new(), 0),
             Source::Lists(lists) => {
                 typed.extend(lists.words().cloned());
                 let (size, columns) = (lists.size(), lists.columns());
-                let (names, records) = lists.open()?;
+                let (names, records) = lists.open(&oddities)?;
                 let columns = if names.is_empty() { columns } else { names.len() };
                 (Feed::Records(records, size), names, columns.saturating_mul(size.most()))
             }
@@ -210,7 +214,14 @@ impl Xargs {
         let syntax = replaced.as_deref().map_or(Syntax::Parallel(width, &names), Syntax::Xargs);
         let surroundings = Surroundings::of(std::env::vars_os());
         let template = Template::new(&command, syntax, joining, surroundings)?;
-        Ok(Self { template, feed, names, typed, policy })
+        Ok(Self { template, feed, names, typed, oddities, policy })
+    }
+
+    /// Returns a function that describes the suspicious rows among those that have been read by then.
+    #[doc(hidden)]
+    pub fn warnings(&self) -> impl Fn() -> Vec<String> + use<> {
+        let oddities = self.oddities.clone();
+        move || oddities.messages()
     }
 
     /// Returns true if the command has `{%}`.

@@ -75,7 +75,7 @@ impl Xargs {
         log: Option<JobLog>,
         printer: &mut dyn Printer<Error = E>,
     ) -> Result<Counts, E> {
-        let Self { template, feed, names, typed, policy } = self;
+        let Self { template, feed, names, typed, policy, .. } = self;
         let is_block = matches!(feed, Feed::Blocks(_));
         if matches!(stage, Stage::Submit(_))
             && (is_block || !names.is_empty() || template.has_slots())

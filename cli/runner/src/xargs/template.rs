@@ -7,7 +7,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use mesh_recorder::{BuildError, ErrorKind};
 
-use super::braces::{Braces, Meaning, perl_expression};
+use super::braces::{Braces, Meaning, describe_columns, perl_expression};
 use super::refused;
 use super::shell::{Shell, Surroundings};
 use crate::item::Part;
@@ -268,6 +268,10 @@ fn parse_as_parallel(
                 Meaning::Item(position, part) => found.push((place, Piece::Item(position, part))),
                 Meaning::Number => found.push((place, Piece::Number)),
                 Meaning::Slot => found.push((place, Piece::Slot)),
+                Meaning::NoColumn => {
+                    let reason = format!("is no column: {}", describe_columns(names));
+                    return Err(refused(&word[place], &reason));
+                }
                 Meaning::Refused(reason) => return Err(refused(&word[place], reason)),
             }
         }
