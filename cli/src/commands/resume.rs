@@ -37,11 +37,9 @@ pub(super) fn arrange(home: &Path) {
     }
 }
 
-/// Ends the arrangement, if there is one.
-pub(super) fn cancel(home: &Path) {
-    if std::fs::remove_file(mark(home)).is_ok() {
-        service::cancel_start_at_boot();
-    }
+/// Ends the arrangement, and returns true if there was one.
+pub(super) fn cancel(home: &Path) -> bool {
+    std::fs::remove_file(mark(home)).map(|()| service::cancel_start_at_boot()).is_ok()
 }
 
 /// Starts the node again if a restart of this machine has ended it.

@@ -104,7 +104,12 @@ pub(super) fn start_at_boot() -> Option<&'static str> {
             return None;
         }
     }
+    let was_off = is_lingering_off();
     let lingers = run("loginctl", &["--no-ask-password", "enable-linger"]) == Some(true);
+    if let Some(mark) = lingering_mark().filter(|_| was_off && lingers) {
+        // Without the mark, lingering stays on.
+        let _ = write(&mark, "");
+    }
     Some(if lingers { "when this machine starts" } else { "when you log in" })
 }
 
@@ -118,6 +123,51 @@ pub(super) fn cancel_start_at_boot() {
         // Without its link, the file has no effect.
         let _ = fs::remove_file(path);
     }
+}
+
+/// Stops the unit of a detached node that has ended. A unit that is only disabled still repeats a start that has failed.
+pub(super) fn stop_detached() {
+    if std::env::var_os("MESH_HOME").is_some_and(|home| !home.is_empty()) {
+        return;
+    }
+    systemctl(&["stop", OF_DETACHED]);
+    // `start_at_boot` may have left the node to this unit.
+    if name().is_ok_and(|it| it == FIRST) && systemctl(&["is-enabled", FIRST]) == Some(true) {
+        systemctl(&["stop", FIRST]);
+    }
+    if lingering_mark().is_some_and(|mark| fs::remove_file(mark).is_ok()) {
+        let is_off = !has_own_units()
+            && run("loginctl", &["--no-ask-password", "disable-linger"]) == Some(true);
+        stderr::write_line(match is_off {
+            true => "mesh: turned lingering off, as it was before `mesh join --detach`",
+            false => {
+                "hint: lingering stays on; if no service of yours needs it: loginctl disable-linger"
+            }
+        });
+    }
+}
+
+/// Returns the file that exists if mesh has turned lingering on.
+fn lingering_mark() -> Option<PathBuf> {
+    Some(home::directory().ok()?.join(mesh_node::owner::DIRECTORY).join("lingering"))
+}
+
+/// Returns true only if logind says so.
+fn is_lingering_off() -> bool {
+    let user = rustix::process::getuid().as_raw().to_string();
+    let shown = Command::new("loginctl").args(["show-user", &user, "--property=Linger"]).output();
+    shown.is_ok_and(|it| it.stdout.trim_ascii() == b"Linger=no")
+}
+
+/// Returns true if the user has units or Podman's Quadlets, which may rely on lingering by now.
+fn has_own_units() -> bool {
+    let Ok(settings) = home::config_directory() else { return true };
+    let entries =
+        |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|it| it.path());
+    let mut all = ["systemd/user", "containers/systemd"]
+        .into_iter()
+        .flat_map(|it| entries(settings.join(it)));
+    all.any(|path| !path.is_dir() || entries(path).next().is_some())
 }
 
 fn text() -> Result<String, CliError> {

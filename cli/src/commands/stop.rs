@@ -15,7 +15,16 @@ pub(crate) fn run() -> Result<(), CliError> {
 
 /// Stops the node of a home and waits until it has ended. Returns false if no node runs.
 pub(crate) fn end(home: &std::path::Path) -> Result<bool, CliError> {
-    super::resume::cancel(home);
+    let was_detached = super::resume::cancel(home);
+    let ended = end_process(home);
+    // Only now, because the unit may be the one that runs the node.
+    if was_detached {
+        super::service::stop_detached();
+    }
+    ended
+}
+
+fn end_process(home: &std::path::Path) -> Result<bool, CliError> {
     let process = NodeProcess::of(home);
     let is_asked = stop(home)?;
     if is_asked {

@@ -66,7 +66,8 @@ fn the_first_build_after_a_reboot_starts_a_detached_node_unless_it_was_stopped()
 #[test]
 fn systemd_starts_the_detached_node_of_the_default_home_until_it_is_stopped() {
     let (user, checkouts) = (MeshHome::new(), Checkouts::new());
-    let script = "#!/bin/sh\necho \"$*\" >> $HOME/asked; [ $2 != is-enabled ]\n";
+    let script =
+        "#!/bin/sh\necho \"$*\" >> $HOME/asked; echo Linger=${LINGER-no}; [ $2 != is-enabled ]\n";
     checkouts.write(
         "home",
         [
@@ -88,7 +89,15 @@ fn systemd_starts_the_detached_node_of_the_default_home_until_it_is_stopped() {
         "--user enable mesh-detached",
         "enable-linger",
         "--user disable mesh-detached",
+        "--user stop mesh-detached",
+        "--no-ask-password disable-linger",
     ] {
         assert!(said.contains(told), "{told}: {said}");
+    }
+    // Lingering stays if the user has turned it on, or may need it.
+    for before in ["export LINGER=yes", "touch .config/systemd/user/other.service"] {
+        let line = line.replace("mesh init", &format!("rm asked; {before}"));
+        let said = checkouts.said(&user, "home", &line);
+        assert!(!said.contains("--no-ask-password disable-linger"), "{before}: {said}");
     }
 }

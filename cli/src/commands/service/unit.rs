@@ -37,7 +37,7 @@ impl Unit<'_> {
         Ok(format!(
             "{MARK}
 [Unit]
-Description=mesh: runs thunks from other members, and this user's builds on them
+Description=mesh: runs steps from other members, and this user's builds on them
 
 [Service]
 # The colon turns off the expansion of variables in the path.
