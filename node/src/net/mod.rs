@@ -33,6 +33,8 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub(crate) use self::connector::meter::Meter;
+#[doc(hidden)]
+pub use self::connector::names::look_up as look_up_host;
 
 /// A stream between two members: ordered bytes in both directions, closed by either end.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use mesh_protocol::disclosure::Rule;
 
@@ -63,6 +63,23 @@ pub(crate) struct Sharing {
     pub(crate) rule: Arc<Rule>,
 }
 
+/// Returns the user's home directory. getpwuid(3) would load modules of NSS, which crash a static program.
+fn user_home() -> Option<PathBuf> {
+    std::env::var_os("HOME").filter(|it| !it.is_empty()).map(PathBuf::from).or_else(|| {
+        let user = rustix::process::getuid().as_raw().to_string();
+        // Only getent(1) knows the users of a directory service.
+        let asked = std::process::Command::new("getent").args(["passwd", &user]).output();
+        let users = asked.map(|it| it.stdout).or_else(|_| std::fs::read("/etc/passwd")).ok()?;
+        String::from_utf8_lossy(&users).lines().find_map(|line| {
+            let mut fields = line.split(':');
+            fields.nth(2).filter(|it| *it == user).and(fields.nth(2)).map(PathBuf::from)
+        })
+    })
+}
+
+/// Result of [`user_home`].
+static HOME: LazyLock<Option<PathBuf>> = LazyLock::new(user_home);
+
 impl Sharing {
     /// Returns the rules for commands in `directory`. `shared` is what the user has released.
     pub(crate) fn new(directory: &Path, shared: &[PathBuf], rule: Arc<Rule>) -> Self {
@@ -71,7 +88,7 @@ impl Sharing {
         let software = system::DIRECTORIES.iter().filter(|it| !CONFIGURATION.contains(it));
         let mut rules = Self {
             directory: directory.to_owned(),
-            home: std::env::home_dir().and_then(|home| home.canonicalize().ok()),
+            home: HOME.as_ref().and_then(|home| home.canonicalize().ok()),
             software: software.map(PathBuf::from).collect(),
             readable: CONFIGURATION.iter().map(PathBuf::from).collect(),
             project: None,

@@ -1,5 +1,6 @@
 //! A custom runtime of Lambda: the client of its Runtime API, version 2018-06-01.
 
+use std::net::SocketAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use http_body_util::Full;
@@ -73,6 +74,19 @@ fn time_until(deadline_ms: u64) -> Duration {
     }
 }
 
+/// Connects to `HOST:PORT`.
+#[allow(clippy::disallowed_methods)] // passes only numeric addresses
+async fn connect(host: &str) -> Result<TcpStream, BoxError> {
+    if let Ok(address) = host.parse::<SocketAddr>() {
+        return Ok(TcpStream::connect(address).await?);
+    }
+    let (name, port) = host.rsplit_once(':').ok_or("the address has no port")?;
+    let port: u16 = port.parse()?;
+    let found = mesh_node::net::look_up_host(name.to_owned()).await?;
+    let addresses = Vec::from_iter(found.into_iter().map(|ip| SocketAddr::new(ip, port)));
+    Ok(TcpStream::connect(&addresses[..]).await?)
+}
+
 async fn request(
     api: &str,
     method: Method,
@@ -81,7 +95,7 @@ async fn request(
 ) -> Result<Response<Incoming>, BoxError> {
     let api = api.trim_start_matches("http://").trim_end_matches('/');
     let (host, prefix) = api.split_at(api.find('/').unwrap_or(api.len()));
-    let stream = TokioIo::new(TcpStream::connect(host).await?);
+    let stream = TokioIo::new(connect(host).await?);
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
     tokio::spawn(connection);
     let request = Request::builder()

@@ -5,7 +5,7 @@
 //! connector staggers these attempts, direct ones first (RFC 8305), and chooses their ports.
 
 pub(super) mod meter;
-mod names;
+pub(super) mod names;
 pub(super) mod openings;
 mod sockets;
 

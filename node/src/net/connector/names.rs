@@ -41,12 +41,11 @@ fn unknown() -> io::Error {
 }
 
 /// Asks on a thread of its own: a look-up cannot be cancelled, and the runtime would wait for it when the node ends.
-async fn look_up(name: String) -> io::Result<Vec<IpAddr>> {
+pub async fn look_up(name: String) -> io::Result<Vec<IpAddr>> {
     let permit = LOOK_UPS.acquire().await.map_err(io::Error::other)?;
     let (sender, answer) = oneshot::channel();
     std::thread::Builder::new().name("mesh-names".to_owned()).spawn(move || {
-        // A static program would load the system's modules of NSS into another version of glibc. An image without getent
-        // has no such modules.
+        // A static program would load the system's modules of NSS into another version of glibc.
         let answer = cfg!(target_feature = "crt-static").then(|| ask_getent(&name)).flatten();
         let _ = sender.send(answer.unwrap_or_else(|| ask_libc(&name)));
         drop(permit);
@@ -54,7 +53,27 @@ async fn look_up(name: String) -> io::Result<Vec<IpAddr>> {
     answer.await.map_err(io::Error::other)?
 }
 
+/// Restricts look-ups to the sources that are part of glibc since 2.34, whatever nsswitch.conf(5) names.
+#[cfg(target_env = "gnu")]
+#[allow(unsafe_code)] // no crate offers this call
+fn forbid_modules() {
+    use std::ffi::{c_char, c_int};
+    unsafe extern "C" {
+        fn __nss_configure_lookup(database: *const c_char, sources: *const c_char) -> c_int;
+    }
+    static DONE: std::sync::Once = std::sync::Once::new();
+    // SAFETY: both strings are constants, and no look-up runs before the call has returned.
+    DONE.call_once(|| {
+        _ = unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) }
+    });
+}
+
+#[allow(clippy::disallowed_methods)] // loads no module into a static program
 fn ask_libc(name: &str) -> io::Result<Vec<IpAddr>> {
+    #[cfg(target_env = "gnu")]
+    if cfg!(target_feature = "crt-static") {
+        forbid_modules();
+    }
     Ok((name, 0).to_socket_addrs()?.map(|address| address.ip()).collect())
 }
 
