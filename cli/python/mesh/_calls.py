@@ -40,7 +40,7 @@ def map(
     - `memory`: limit of each process, in bytes
     - `timeout`: limit of each process, in seconds
     - `variables`: environment variables for the function, besides those of this process that its Python code reads
-    - `memo`: `True` reuses the results of calls that use neither chance nor the clock, `"always"` all, and `False` none
+    - `memo`: `True` reuses the results of calls that use neither randomness nor the clock, `"always"` all, `False` none
     - `local`: run the calls on this machine, and send nothing to others
 
     If a call raises an exception, so does the iterator when it arrives at this item. The cause of the exception has

@@ -24,7 +24,7 @@ def run(
     local: bool = False,
     **options: Any,
 ) -> "subprocess.CompletedProcess[Any]":
-    """Runs a command with `mesh run`, which remembers its result. Other options are those of `subprocess.run`.
+    """Runs a command with `mesh run`, which caches its result. Other options are those of `subprocess.run`.
 
     Without inputs and outputs, the command runs on this machine. With them, any member can run it, unless `local` is
     true. With `memo=False`, it runs even if its result is known; `memo="always"` is `--repeatable`.

@@ -220,7 +220,7 @@ async fn send_to_node(mut write: OwnedWriteHalf, mut requests: mpsc::Receiver<Le
             match encode_for_node(request) {
                 Ok(bytes) => frame::append(&mut buffer, &bytes),
                 // Closing the socket is the only way to report this to the node.
-                Err(error) => return tracing::warn!(%error, "cannot send a thunk to the node"),
+                Err(error) => return tracing::warn!(%error, "cannot send a step to the node"),
             }
         }
         if frame::write(&mut write, &buffer, NO_LIMIT).await.is_err() {
@@ -284,7 +284,7 @@ async fn receive_from_build(
         let request = match message {
             ToNode::Ready { run, name, thunk, level } => {
                 if ThunkName::of(&thunk) != name {
-                    return Err(io::Error::other("the name of a thunk does not match its content"));
+                    return Err(io::Error::other("the name of a step does not match its content"));
                 }
                 let thunk = Arc::new(Thunk::decode(&thunk).map_err(io::Error::other)?);
                 LeasingRequest::Ready { run: RunId(run), name, thunk, level }

@@ -252,7 +252,7 @@ impl DriverLoop {
             Effect::Stop(run) => self.executors.settle(run),
             Effect::Alias { thunk, same_as } => {
                 if let Err(error) = self.alias(thunk, same_as) {
-                    tracing::warn!(%thunk, %error, "cannot record the result of a thunk");
+                    tracing::warn!(%thunk, %error, "cannot record the result of a step");
                 }
             }
             Effect::Restore { thunk, relocated, relocation } => {
@@ -260,7 +260,7 @@ impl DriverLoop {
                     in_place(|| restore(&self.store, &self.custody, &relocation, thunk, relocated));
                 let outputs = restored.unwrap_or_else(|error| {
                     // The thunk then runs at its own path.
-                    tracing::warn!(%thunk, %error, "cannot convert the result of a relocated thunk");
+                    tracing::warn!(%thunk, %error, "cannot convert the result of a relocated step");
                     None
                 });
                 let outputs = outputs.map(|reduction| Arc::new(reduction.outputs.clone()));
@@ -320,7 +320,7 @@ impl DriverLoop {
             && self.is_forgotten(name)
             && let Err(error) = in_place(|| self.store.forget(variant))
         {
-            tracing::warn!(%variant, %error, "cannot revoke the result of a thunk");
+            tracing::warn!(%variant, %error, "cannot revoke the result of a step");
         }
     }
 
@@ -329,7 +329,7 @@ impl DriverLoop {
             Ok(found) => found.map(|reduction| Arc::new(reduction.outputs.clone())),
             Err(error) => {
                 // Without the memo, the thunk runs again, but the build succeeds.
-                tracing::warn!(%name, %error, "cannot read the memo; the thunk runs again");
+                tracing::warn!(%name, %error, "cannot read the cache; the step runs again");
                 None
             }
         }

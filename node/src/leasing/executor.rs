@@ -115,13 +115,13 @@ impl ThunkExecutor {
             None => self.fetch_bytes(lease.thunk, &sources).await?,
         };
         if ThunkName::of(&bytes) != lease.thunk {
-            return Err(Failure::of_machine("the thunk's content does not match its name"));
+            return Err(Failure::of_machine("the step's content does not match its name"));
         }
         let thunk =
             Thunk::decode(&bytes).map_err(|error| Failure::of_program(error.to_string()))?;
         drop(bytes);
         if !thunk.dependencies().is_empty() {
-            return Err(Failure::of_program("the thunk depends on other thunks"));
+            return Err(Failure::of_program("the step depends on other steps"));
         }
         let thunk = Arc::new(thunk);
         self.transfers.room().hold(&thunk);
@@ -148,7 +148,7 @@ impl ThunkExecutor {
     async fn fetch_bytes(&self, name: ThunkName, sources: &Sources) -> Result<Vec<u8>, Failure> {
         let digest = name.digest();
         if digest.length > limits::THUNK_BYTES {
-            return Err(Failure::of_program("the thunk exceeds the maximum size"));
+            return Err(Failure::of_program("the step exceeds the maximum size"));
         }
         let wanted = BTreeSet::from([ValueName(digest)]);
         let fetched = self.transfers.fetch(wanted, sources).await;

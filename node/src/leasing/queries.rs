@@ -249,7 +249,7 @@ impl Queries {
         let thunk =
             String::from_utf8_lossy(&name.unwrap_or_default()).parse().map_err(io::Error::other)?;
         if !self.admitted.lock().get(&thunk).is_some_and(|workers| workers.contains(&peer)) {
-            return Err(io::Error::other("it has no lease for the thunk"));
+            return Err(io::Error::other("it has no lease for the step"));
         }
         while let Some(query) = frame::read(&mut stream, limits::QUERY_BYTES, Span::MAX).await? {
             let answer = self.ask_command(thunk, query).await?;

@@ -68,7 +68,7 @@ fn requester(page: &mut Page, sample: &Sample) {
     page.gauge("mesh_builds", "Builds of this machine that use the node.", status.builds as f64);
     page.gauge(
         "mesh_thunks_wanted",
-        "Thunks that builds want to run.",
+        "Steps that builds want to run.",
         status.backlog.thunks as f64,
     );
     page.gauge("mesh_leases", "Leases that run or wait.", status.leases.0 as f64);
@@ -95,7 +95,7 @@ fn requester(page: &mut Page, sample: &Sample) {
         ("at=\"elsewhere\",outcome=\"succeeded\"", elsewhere.0 as f64),
         ("at=\"elsewhere\",outcome=\"failed\"", elsewhere.1 as f64),
     ];
-    let help = "Thunks of own builds that ran, by place. Failed: because of the machine.";
+    let help = "Steps of own builds that ran, by place. Failed: because of the machine.";
     page.lines("mesh_own_executed_total", "counter", help, &executed);
 }
 
@@ -108,7 +108,7 @@ fn worker(page: &mut Page, sample: &Sample) {
         ("outcome=\"failed\"", status.ended.failed as f64),
         ("outcome=\"withdrawn\"", status.ended.withdrawn as f64),
     ];
-    let help = "Thunks that ran here for others, by outcome.";
+    let help = "Steps that ran here for others, by outcome.";
     page.lines("mesh_executed_total", "counter", help, &executed);
 }
 
@@ -125,9 +125,9 @@ fn objects(page: &mut Page, sample: &Sample) {
 
 fn durations(page: &mut Page, sample: &Sample) {
     let all = &sample.status.durations;
-    page.histogram("mesh_queue_seconds", "Time that own thunks waited for a lease.", &all.queue);
-    page.histogram("mesh_own_run_seconds", "Run time of own thunks, anywhere.", &all.own_runs);
-    page.histogram("mesh_served_run_seconds", "Run time of others' thunks here.", &all.served_runs);
+    page.histogram("mesh_queue_seconds", "Time that own steps waited for a lease.", &all.queue);
+    page.histogram("mesh_own_run_seconds", "Run time of own steps, anywhere.", &all.own_runs);
+    page.histogram("mesh_served_run_seconds", "Run time of others' steps here.", &all.served_runs);
     let help = "Time that own leases spent on the transfer of inputs and outputs.";
     page.histogram("mesh_transfer_seconds", help, &all.transfers);
 }

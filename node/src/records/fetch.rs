@@ -138,7 +138,7 @@ impl Records {
                 Some(FetchedReduction { reduction, publisher })
             }
             Err(error) => {
-                tracing::warn!(%thunk, %error, "cannot record the result of a thunk");
+                tracing::warn!(%thunk, %error, "cannot record the result of a step");
                 None
             }
         }

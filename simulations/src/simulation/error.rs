@@ -56,7 +56,7 @@ pub enum RunError {
         reason: String,
     },
     /// A task cannot be expressed as a thunk, which the protocol's state machines require.
-    #[error("task {} cannot be a thunk: {reason}", .task.0)]
+    #[error("task {} cannot be a step: {reason}", .task.0)]
     Thunk {
         /// Task that was converted.
         task: TaskId,

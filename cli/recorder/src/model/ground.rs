@@ -13,7 +13,7 @@ pub enum Ground {
     #[error("all its programs are repeatable tools")]
     Tools,
     /// The probe has watched its Python code, and its other programs are repeatable tools.
-    #[error("its Python code used neither chance nor the clock")]
+    #[error("its Python code used neither randomness nor the clock")]
     Observed,
     /// The user has said so.
     #[error("you have declared it repeatable")]

@@ -42,7 +42,7 @@ pub enum OnlyHere {
     #[error("{0} is not UTF-8")]
     NotUtf8(PathBuf),
     /// A thunk cannot name the platform of this machine.
-    #[error("no platform of thunks")]
+    #[error("steps cannot run on this platform")]
     NoPlatform,
     /// The result of the other member is incomplete.
     #[error("there is no report")]

@@ -36,12 +36,10 @@ impl BestEngine {
         match &self.0 {
             Ok(engine) => engine.0.sandbox_failure.as_ref().map(|cause| {
                 let isolation = engine.isolation();
-                format!(
-                    "thunks run with the isolation `{isolation}` instead of `sandbox` ({cause})"
-                )
+                format!("steps run with the isolation `{isolation}` instead of `sandbox` ({cause})")
             }),
             Err(cause) => Some(format!(
-                "this machine cannot isolate ({cause}), so it runs no thunks, but sends its work \
+                "this machine cannot isolate ({cause}), so it runs no steps, but sends its work \
                  and keeps results; see `mesh doctor`"
             )),
         }

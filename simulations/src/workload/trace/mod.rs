@@ -101,8 +101,8 @@ impl RecordedBuild {
     pub fn omissions(&self) -> Vec<String> {
         let facts = [
             (self.elsewhere, "run", "on other members: not recorded; record with --local"),
-            (self.reused, "thunk", "with a stored result: omitted; record a build from scratch"),
-            (self.local, "call", "outside of thunks: omitted"),
+            (self.reused, "step", "with a cached result: omitted; record a build from scratch"),
+            (self.local, "call", "outside of steps: omitted"),
             (self.aborted, "run", "that the machine could not execute: omitted"),
             (self.failed, "program", "that failed: simulated like the others"),
             (self.wide, "run", "on several cores: simulated on one"),
