@@ -43,22 +43,6 @@ fn files_small_and_large() {
     assert!(text.ends_with("small\n"), "{text}");
 }
 
-/// Returns whether mounted inputs have the same owner as copied ones. The store of root belongs to another
-/// user than jobs, and Linux can map its owner only since 5.19.
-fn can_map_owners() -> bool {
-    let name = rustix::system::uname();
-    let release = name.release().to_str().unwrap().to_owned();
-    let mut numbers = release.split(['.', '-']).map(|number| number.parse::<u32>().unwrap_or(0));
-    let version = (numbers.next(), numbers.next());
-    let can = !rustix::process::geteuid().is_root() || version >= (Some(5), Some(19));
-    if !can {
-        mesh_tests::skip::unable(format_args!(
-            "Linux {release} cannot map the owner of root's store"
-        ));
-    }
-    can
-}
-
 fn one_time_and_owner() {
     let world = World::new();
     let file = |name, executable| TreeEntry::File { name, executable };
@@ -95,9 +79,7 @@ fn one_time_and_owner() {
         for line in text.lines() {
             let words: Vec<&str> = line.split(' ').collect();
             assert_eq!(words[1], format!("{}.0000000000", mesh_store::OBJECT_MTIME_S), "{text}");
-            if can_map_owners() {
-                assert_eq!(words[2], "1000:1000", "{text}");
-            }
+            assert_eq!(words[2], "1000:1000", "{text}");
         }
         for line in [
             "./big 444",

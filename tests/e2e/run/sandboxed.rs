@@ -606,6 +606,23 @@ fn a_command_always_sees_the_same_attributes_of_its_inputs() {
     assert_eq!(look(home.path(), Some(NOBODY)), first);
 }
 
+/// ramfs has no ID-mapped mounts, like overlayfs in Linux 6.
+#[test]
+fn inputs_have_their_usual_owner_if_the_store_of_root_cannot_be_mapped() {
+    if !Command::new("unshare").args(["-m", "true"]).output().is_ok_and(|it| it.status.success()) {
+        return mesh_tests::skip::unable("only root can mount");
+    }
+    let site = Site::new();
+    site.write("in/large", &"x".repeat(2 << 20));
+    site.write("large", &"y".repeat(100_000));
+    let line = "mount -t ramfs ramfs $MESH_HOME &&
+        $0 run -q -i in -i large -- stat -c %u:%g large in in/large";
+    let mut command = Command::new("unshare");
+    command.args(["-m", "sh", "-c", line]).arg(binary()).env("MESH_HOME", site.mesh.home());
+    let ended = ended(command.current_dir(site.path()).output().unwrap());
+    assert_eq!(ended.stdout, "1000:1000\n".repeat(3), "{ended:?}");
+}
+
 #[test]
 fn a_time_limit_alone_leaves_the_command_its_files() {
     let site = Site::new();

@@ -83,12 +83,18 @@ pub(super) struct LauncherConfig {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum LauncherReply {
     /// The launcher accepts jobs.
-    Yes {
-        /// Limits that control groups enforce.
-        control_groups: Vec<String>,
-    },
+    Yes(LauncherFacts),
     /// A step failed, and the launcher ends.
     No(StepError),
+}
+
+/// Properties of the sandboxes of a launcher.
+#[derive(Clone, Default, Debug, Serialize, Deserialize)]
+pub(super) struct LauncherFacts {
+    /// Limits that control groups enforce.
+    pub(super) control_groups: Vec<String>,
+    /// Mounted inputs have another owner than the job.
+    pub(super) has_foreign_owner: bool,
 }
 
 /// Message of the engine to an init process whose program has started.

@@ -25,6 +25,9 @@ const DIRECTORIES: [(&str, Entry); 3] =
 /// Directories in which a thunk may name nothing, so that a job never sees a false `/proc`.
 const RESERVED: [&str; 3] = ["/dev", "/proc", "/sys"];
 
+/// Directories of installed programs. They are most of the inputs, and their owner rarely gets into a result.
+const INSTALLED: [&str; 4] = ["/usr/", "/bin/", "/lib/", "/lib64/"];
+
 struct LayerPlanner<'a> {
     resolver: &'a PathResolver<'a>,
     /// Entries that are created one by one, at their resolved paths.
@@ -35,6 +38,8 @@ struct LayerPlanner<'a> {
     first: BTreeMap<(ValueName, bool), AbsPath>,
     /// Total size of the files that are copied because they also have another path.
     twice_bytes: u64,
+    /// Size of the inputs that may still be copied because a mount would have another owner.
+    owned_bytes_left: u64,
     writable: BTreeSet<AbsPath>,
     /// Trees that are copied entry by entry.
     copied: BTreeSet<AbsPath>,
@@ -68,6 +73,7 @@ pub(super) fn layout(
         mounts: BTreeMap::new(),
         first: BTreeMap::new(),
         twice_bytes: 0,
+        owned_bytes_left: owned_bytes(resolver.room_for_owned_copies(), spec),
         writable: BTreeSet::new(),
         copied: BTreeSet::new(),
         // Only for the steps of builds. Programs such as `find -xdev` would notice the mount points.
@@ -105,6 +111,11 @@ pub(super) fn layout(
     planner.copy_trees(spec)?;
     planner.copies.iter().for_each(|(name, percent)| resolver.record_copy(*name, *percent));
     planner.finish()
+}
+
+/// Returns the total size of the inputs that may be copied for the sake of their owner. They leave the job most of its memory.
+fn owned_bytes(room: u64, spec: &ThunkSpec) -> u64 {
+    super::COPY_OWNED_BYTES.min(room.min(spec.limits.memory_bytes.unwrap_or(u64::MAX)) / 8)
 }
 
 impl LayerPlanner<'_> {
@@ -161,7 +172,12 @@ impl LayerPlanner<'_> {
             return check_reserved(&place);
         }
         let is_elsewhere = self.is_duplicate(&place, name, executable);
-        if writable || is_elsewhere || name.digest().length <= COPY_FILE_BYTES {
+        let length = name.digest().length;
+        if writable
+            || is_elsewhere
+            || length <= COPY_FILE_BYTES
+            || self.copies_for_owner(&place, length)
+        {
             let entry = Entry::File { value: name.digest(), executable, writable };
             return self.insert_entry(place, entry);
         }
@@ -171,6 +187,18 @@ impl LayerPlanner<'_> {
             Some(other) if other != what => Err(PlanError::Conflict(place)),
             _ => Ok(()),
         }
+    }
+
+    /// Returns whether an input is copied so that it has the same owner as on other machines.
+    fn copies_for_owner(&mut self, place: &AbsPath, bytes: u64) -> bool {
+        // Through links, one place can have several names.
+        if matches!(self.entries.get(place), Some(Entry::File { .. })) {
+            return true;
+        }
+        let is_copied = bytes <= self.owned_bytes_left
+            && !INSTALLED.iter().any(|it| place.as_str().starts_with(it));
+        self.owned_bytes_left -= if is_copied { bytes } else { 0 };
+        is_copied
     }
 
     /// Returns whether a large file has to be copied because it is already mounted at another path. Mounted
@@ -276,6 +304,14 @@ impl LayerPlanner<'_> {
                 self.copied.insert(at.clone());
             }
             if at.is_root() || self.copied.contains(at) {
+                continue;
+            }
+            if self.owned_bytes_left > 0
+                && let Some(size) = self.size_of(*name, COPY_TREE.entries.min(left))?
+                && self.copies_for_owner(at, size.bytes)
+            {
+                left -= size.entries;
+                self.copied.insert(at.clone());
                 continue;
             }
             // A job can write to a copy there, but not to a mount. Its result must not depend on earlier jobs.

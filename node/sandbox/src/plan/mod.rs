@@ -32,6 +32,11 @@ pub trait Trees {
 
     /// Records that a job gets a copy of this share of a tree's entries. The others are in mounted directories.
     fn record_copy(&self, name: ValueName, percent: usize);
+
+    /// Returns the memory for the files of a job, in bytes, if the job owns only copied inputs; 0 if it owns mounted ones too.
+    fn room_for_owned_copies(&self) -> u64 {
+        0
+    }
 }
 
 /// Maximum size of a file that is copied into the sandbox, in bytes; larger ones are mounted. A copy of 4 KiB
@@ -69,6 +74,9 @@ const PARTS_MAX: usize = 128;
 
 /// Maximum total size of larger files that one sandbox copies because they are inputs at several paths.
 pub const COPY_TWICE_BYTES: u64 = 64 * 1024 * 1024;
+
+/// Maximum total size of the inputs that one sandbox copies only for the sake of their owner.
+const COPY_OWNED_BYTES: u64 = 16 << 20;
 
 /// A whole sandbox, and the program that runs in it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -218,7 +226,7 @@ pub enum PlanError {
     #[error("no sandbox can be built for it")]
     Build(#[source] super::BoxError),
     /// The thunk is for another platform.
-    #[error("the thunk is for another platform: {0}")]
+    #[error("the step is for another platform: {0}")]
     Platform(Platform),
 }
 

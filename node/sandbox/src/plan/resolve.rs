@@ -52,6 +52,10 @@ impl<'a> PathResolver<'a> {
         self.trees.is_reused(name)
     }
 
+    pub(super) fn room_for_owned_copies(&self) -> u64 {
+        self.trees.room_for_owned_copies()
+    }
+
     pub(super) fn record_copy(&self, name: ValueName, percent: usize) {
         self.trees.record_copy(name, percent);
     }

@@ -7,7 +7,7 @@
 //! Nothing changes on the disk, and the mount is read-only.
 //!
 //! This needs Linux 5.19 (for overlays of such mounts), a file system that supports it, and the right to
-//! mount. Elsewhere, root's jobs see another owner for mounted inputs.
+//! mount. Elsewhere, root's jobs see another owner for mounted inputs, so plans copy more of them.
 //!
 //! Unsafe for one system call, which no safe crate offers.
 #![allow(unsafe_code)]

@@ -37,7 +37,9 @@ use super::container::ContainerLauncher;
 use super::filter::{self, JobFilter};
 use super::init::program::set_limits_of_all;
 use super::init::{self, InitContext, JobFds, JobSource};
-use super::ipc::{self, LauncherConfig, LauncherReply, OomCause, SandboxEvent, Step, StepError};
+use super::ipc::{
+    self, LauncherConfig, LauncherFacts, LauncherReply, OomCause, SandboxEvent, Step, StepError,
+};
 use super::mapped::MappedLauncher;
 use super::process::{self, Cloned, SingleThreaded};
 
@@ -80,18 +82,22 @@ pub(super) fn begin() -> Result<(SingleThreaded, OwnedFd), Errno> {
 
 fn run() -> i32 {
     let Ok((single, control)) = begin() else { return 2 };
-    let accept = |control: &OwnedFd, config: &LauncherConfig, control_groups| {
+    let accept = |control: &OwnedFd, config: &LauncherConfig, facts| {
         // Only now, so that a busy machine does not delay the start of a node.
         if config.is_idle {
             process::lower_priority();
         }
-        ipc::send(control, &LauncherReply::Yes { control_groups }, &[])
+        ipc::send(control, &LauncherReply::Yes(facts), &[])
     };
     let error = match configure(&control) {
         Ok(config) if config.isolation == Isolation::Sandbox => {
             match Launcher::set_up(&config, single) {
                 Ok(it) => {
-                    return accept(&control, &config, it.groups.names())
+                    let facts = LauncherFacts {
+                        control_groups: it.groups.names(),
+                        has_foreign_owner: it.has_foreign_owner,
+                    };
+                    return accept(&control, &config, facts)
                         .and_then(|()| it.serve(control))
                         .is_err()
                         .into();
@@ -102,7 +108,7 @@ fn run() -> i32 {
         Ok(config) if config.isolation == Isolation::Mapped => match MappedLauncher::set_up(single)
         {
             Ok(it) => {
-                return accept(&control, &config, Vec::new())
+                return accept(&control, &config, LauncherFacts::default())
                     .and_then(|()| it.serve(control))
                     .is_err()
                     .into();
@@ -111,7 +117,7 @@ fn run() -> i32 {
         },
         Ok(config) => match ContainerLauncher::set_up(config.isolation, single) {
             Ok(it) => {
-                return accept(&control, &config, Vec::new())
+                return accept(&control, &config, LauncherFacts::default())
                     .and_then(|()| it.serve(control))
                     .is_err()
                     .into();
@@ -210,6 +216,7 @@ struct WarmProcess {
 struct Launcher {
     single: SingleThreaded,
     groups: LauncherCgroups,
+    has_foreign_owner: bool,
     filter: JobFilter,
     files_bytes: u64,
     /// Number of init processes to create ahead.
@@ -232,6 +239,7 @@ impl Launcher {
             false => LauncherCgroups::none(),
         };
         let store = idmap::mapped_store(&single);
+        let has_foreign_owner = store.is_none() && rustix::process::geteuid().is_root();
         namespaces::drop_root()?;
         namespaces::enter(&single, store, &config.host_files)?;
         // Last, because a change of the user resets this signal.
@@ -245,6 +253,7 @@ impl Launcher {
         Ok(Self {
             single,
             groups,
+            has_foreign_owner,
             filter,
             files_bytes: config.files_bytes,
             ready: config.ready.min(READY_MAX) as usize,

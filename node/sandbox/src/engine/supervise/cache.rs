@@ -55,13 +55,21 @@ pub(crate) struct CachedStore {
     trees: Mutex<LruCache<Digest, Arc<Tree>>>,
     /// Sum of the copies of each tree, in percent of a whole one.
     copied_percent: Mutex<LruCache<Digest, usize>>,
+    /// See [`Trees::room_for_owned_copies`].
+    pub(crate) room_for_owned_copies: u64,
 }
 
 impl CachedStore {
     pub(crate) fn new(store: Store) -> Self {
         let trees = Mutex::new(LruCache::new(limits::TREES_KEPT));
         let copied_percent = Mutex::new(LruCache::new(limits::TREES_KEPT));
-        Self { store, small_files: Mutex::default(), trees, copied_percent }
+        Self {
+            store,
+            small_files: Mutex::default(),
+            trees,
+            copied_percent,
+            room_for_owned_copies: 0,
+        }
     }
 
     /// Returns the store without the caches.
@@ -117,6 +125,10 @@ impl Trees for CachedStore {
     fn is_reused(&self, name: ValueName) -> bool {
         let mut copied = self.copied_percent.lock();
         copied.get(&name.digest()).is_some_and(|sum| *sum >= 100 * COPIES_BEFORE_MOUNT)
+    }
+
+    fn room_for_owned_copies(&self) -> u64 {
+        self.room_for_owned_copies
     }
 
     fn record_copy(&self, name: ValueName, percent: usize) {
