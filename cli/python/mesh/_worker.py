@@ -122,7 +122,16 @@ class Items(pickle.Unpickler):
         return self.engine.read(f"{PARTS}/{name}")
 
 
-def end_others() -> None:
+def has_neighbours() -> bool:
+    """Returns true if other processes are visible, as in a container. kill(2) counts them, although it reaches none."""
+    try:
+        os.kill(-1, 0)
+    except ProcessLookupError:
+        return False
+    return True
+
+
+def end_others(is_shared: bool) -> None:
     """Ends all processes of the sandbox except its init and this one."""
     while True:
         try:
@@ -133,6 +142,8 @@ def end_others() -> None:
         try:
             os.waitpid(-1, os.WNOHANG)
         except ChildProcessError:
+            if is_shared:
+                return
             # The init waits for them.
             os.sched_yield()
 
@@ -203,6 +214,7 @@ def preload(modules: List[Tuple[str, Tuple[str, ...]]]) -> None:
 
 def main() -> None:
     """Runs the items, and ends the process."""
+    shares_processes = has_neighbours()
     streams, engine = Streams(), _warm.Engine()
     missing = MissingModules()
     chance, is_unique = Chance(), os.path.exists(UNIQUE)
@@ -338,7 +350,7 @@ def main() -> None:
             os._exit(0)
         status = os.waitpid(child, 0)[1]
         # First ends processes that could still print.
-        end_others()
+        end_others(shares_processes)
         *printed, content = streams.take()
         uses, missed, drawn, needed = {}, ([], []), "", []
         if status == 0 and content:
@@ -359,7 +371,7 @@ def main() -> None:
 
     if not (is_unique or is_declared) and has_unwatched_code():
         end(0, [AGAIN] * len(items))
-    end_others()
+    end_others(shares_processes)
     objects = gc.get_objects()
     chance.find_shared(objects)
     files = _effects.LoadedFiles(objects)
