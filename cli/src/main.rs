@@ -3,6 +3,7 @@
 mod args;
 mod commands;
 mod config;
+mod confinement;
 mod error;
 mod exit;
 mod history;
@@ -75,9 +76,10 @@ fn main() -> std::process::ExitCode {
     }
 }
 
-fn run(args: Args) -> Result<u8, CliError> {
+fn run(mut args: Args) -> Result<u8, CliError> {
     let start = std::env::current_dir().unwrap_or_default();
     change_directory(&args)?;
+    let _temporary_home = confinement::adapt(&mut args.command, &start)?;
     if let Some(work) = args.command.work() {
         if let Some(code) = commands::visit::run(&work, &start)? {
             return Ok(code);

@@ -19,6 +19,7 @@ use mesh_supervisor::{CallService, SOCKET_VARIABLE};
 
 use crate::commands::build::warning_without_workers;
 use crate::config::{BuildFlags, BuildSettings, CALL_VARIABLES, Config, home, is_remote_only};
+use crate::confinement::{Confinement, Sockets};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::stderr;
@@ -69,7 +70,13 @@ pub(crate) fn run_if_asked() -> Option<u8> {
     let is_part =
         [SOCKET_VARIABLE, GCC_VARIABLE].iter().any(|name| std::env::var_os(name).is_some());
     let path = path_without_links(&tool);
-    let service = if is_off || is_part { None } else { service(&tool).ok() };
+    let service = match if is_off || is_part { Ok(None) } else { permitted_service(&tool) } {
+        Ok(service) => service,
+        Err(error) => {
+            error.print();
+            return Some(error.code());
+        }
+    };
     let mut command = match service {
         Some((program, socket)) => {
             let mut command = Command::new(program);
@@ -130,6 +137,23 @@ fn real_tool(tool: &OsStr, path: &OsStr) -> Option<PathBuf> {
     candidates.into_iter().find(|candidate| {
         std::fs::metadata(candidate).is_ok_and(|found| mesh_frontend::is_executable(&found))
     })
+}
+
+/// Returns the [`service`], or `None` if the tool runs plainly.
+fn permitted_service(tool: &OsStr) -> Result<Option<(PathBuf, PathBuf)>, CliError> {
+    let Some(confinement) = Confinement::find(Sockets::Server) else {
+        return Ok(service(tool).ok());
+    };
+    // Scripts parse the answers to questions, configure takes text in its file for a failure, and Cargo repeats it in
+    // later builds.
+    let is_shown = std::env::args_os().any(|word| word == "-c" || word == "-o")
+        && !Path::new("/proc/self/fd/2").is_file();
+    let flags = BuildFlags { quiet: (!is_shown).then_some(true), ..BuildFlags::default() };
+    match confinement.go_plain(flags) {
+        // Invalid settings stop no single call.
+        Err(error) if error.code() != exit::DATA => Err(error),
+        _ => Ok(None),
+    }
 }
 
 /// Returns the interposer and the socket of the service for the project of the working directory. Starts the

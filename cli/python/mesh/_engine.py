@@ -402,7 +402,7 @@ class Engine:
         if self.process is None:
             self.errors = tempfile.TemporaryFile()
             command = [self.home[1], "force", "-", "--quiet", "--keep-going", "--contents", "1M"]
-            variables = {**os.environ, "MESH_HOME": self.home[0]}
+            variables = {**_program.variables(), "MESH_HOME": self.home[0]}
             if self.is_local:
                 command.append("--local")
                 variables.pop("MESH_REMOTE_ONLY", None)

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import atexit
 import base64
+import errno
+import functools
 import hashlib
 import os
 import shutil
 import subprocess
+import sys
 import sysconfig
 import tempfile
-from typing import Dict, List, Sequence
+from typing import Dict, List, Sequence, Tuple
 
 from ._values import Error
 
@@ -18,6 +22,9 @@ NAMES_MAX = 500
 
 #: Exit status for something that does not exist.
 NOT_FOUND = 66
+
+#: Temporary homes, by the process that created each and the home that it replaces.
+_substitutes: Dict[Tuple[int, str], str] = {}
 
 
 def program() -> str:
@@ -34,7 +41,41 @@ def _scripts() -> str:
 
 
 def home() -> str:
-    """Returns the directory in which mesh keeps its state."""
+    """Returns the directory in which mesh keeps its state, or a temporary one if that is forbidden."""
+    return _usable(_own_home())
+
+
+def variables() -> Dict[str, str]:
+    """Returns the environment of the program."""
+    # A temporary home lacks the user's settings for what may leave this machine, so it joins no mesh.
+    return {**os.environ, **({} if home() == _own_home() else {"MESH_HOME": home(), "MESH_TICKET": ""})}
+
+
+@functools.lru_cache(maxsize=None)
+def _usable(directory: str) -> str:
+    try:
+        os.makedirs(directory, mode=0o700, exist_ok=True)
+        tempfile.TemporaryFile(dir=directory).close()
+        return directory
+    except OSError as error:
+        if error.errno not in (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOENT, errno.ENOTDIR):
+            return directory
+    advice = f"allow writing to {directory}"
+    if os.environ.get("MESH_REMOTE_ONLY"):
+        raise Error(f"cannot run on other machines: {advice}")
+    print(f"mesh: running without the cache and other machines; to use them, {advice}", file=sys.stderr)
+    _substitutes[os.getpid(), directory] = tempfile.mkdtemp(prefix="mesh-plain-")
+    return _substitutes[os.getpid(), directory]
+
+
+@atexit.register
+def _remove_substitutes() -> None:
+    for (process, _), directory in _substitutes.items():
+        if process == os.getpid():
+            shutil.rmtree(directory, ignore_errors=True)
+
+
+def _own_home() -> str:
     data = os.environ.get("XDG_DATA_HOME") or os.path.expanduser("~/.local/share")
     return os.environ.get("MESH_HOME") or os.path.join(data, "mesh")
 
@@ -51,7 +92,8 @@ def base64_of(content: bytes) -> str:
 
 def call(arguments: Sequence[str], text: str = "") -> "subprocess.CompletedProcess[bytes]":
     """Runs a command of mesh, and returns its output."""
-    return subprocess.run([program(), *arguments], input=text.encode(), capture_output=True, check=False)
+    words = [program(), *arguments]
+    return subprocess.run(words, input=text.encode(), env=variables(), capture_output=True, check=False)
 
 
 def output_of(arguments: Sequence[str], text: str = "") -> str:

@@ -4,6 +4,7 @@ import datetime
 import glob
 import os
 import subprocess
+import sys
 import time
 import warnings
 from pathlib import Path
@@ -91,3 +92,21 @@ def test_an_argument_that_calls_share_is_stored_once():
     with mesh.Executor() as executor:
         assert [executor.submit(pick, data, at).result() for at in range(6)] == list(data[:6])
     assert size() - before < 15
+
+
+def test_calls_run_without_a_home_unless_they_must_run_elsewhere(tmp_path):
+    def run(**more):
+        variables = {**os.environ, "MESH_HOME": "/proc/none", "TMPDIR": str(tmp_path), **more}
+        words = [sys.executable, "-c", "import mesh; print(*mesh.map(abs, [-1, -2]))"]
+        return subprocess.run(words, env=variables, capture_output=True, text=True, check=False)
+
+    done = run()
+    assert (done.stdout, done.stderr.count("allow writing to /proc/none")) == ("1 2\n", 1), done.stderr
+    assert not list(tmp_path.iterdir())
+    assert "cannot run on other machines" in run(MESH_REMOTE_ONLY="1").stderr
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root has the container engine")
+def test_calls_end_without_a_namespace_for_processes():
+    words = [sys.executable, "-c", "import mesh; print(*mesh.map(abs, [-3, -4], memo=False))"]
+    assert subprocess.check_output(words, env={**os.environ, "MESH_ENGINE": "container"}, timeout=600) == b"3 4\n"

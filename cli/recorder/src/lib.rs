@@ -40,6 +40,8 @@ pub mod team;
 mod trust;
 
 pub use formats::marks::SECTION_MARK;
+#[doc(hidden)]
+pub use mesh_watch::packet::has_socket_pairs;
 pub use model::block::InputBlock;
 pub use model::command::RecordedCommand;
 pub use model::fact::{Evidence, HostDependency};

@@ -48,8 +48,8 @@ pub struct Runner<T> {
     pub(crate) session: Session,
     works: JoinSet<(T, Result<Attempts, BuildError>)>,
     is_stopped: bool,
-    interrupted: Signal,
-    terminated: Signal,
+    interrupted: Option<Signal>,
+    terminated: Option<Signal>,
     /// Exit code for the signal that this process has received.
     pub signalled: Option<u8>,
 }
@@ -63,7 +63,10 @@ impl<T: Send + 'static> Runner<T> {
         // Each command has several threads, and each of these would keep free space in a heap of its own.
         #[cfg(target_env = "gnu")]
         tokio::spawn(mesh_node::heap::return_freed_memory());
-        let listen = |kind| signal(kind).map_err(BuildError::io("listening to signals"));
+        let listen = |kind| {
+            let listening = mesh_recorder::has_socket_pairs().then(|| signal(kind)).transpose();
+            listening.map_err(BuildError::io("listening to signals"))
+        };
         let options = options.into();
         let recorder = crate::recorder(store, &options.home, &options.rule);
         let session = Session::open(store, options).await;
@@ -120,8 +123,8 @@ impl<T: Send + 'static> Runner<T> {
         self.session.board().apply(Input::Last(is_last));
         let signal = tokio::select! {
             biased;
-            _ = self.interrupted.recv() => 2,
-            _ = self.terminated.recv() => 15,
+            Some(()) = async { self.interrupted.as_mut()?.recv().await } => 2,
+            Some(()) = async { self.terminated.as_mut()?.recv().await } => 15,
             Some(ended) = self.works.join_next() => {
                 let (tag, attempts) = ended.map_err(|error| BuildError::new(ErrorKind::Internal, error))?;
                 return Ok(Finished::of(tag, attempts?));

@@ -20,7 +20,7 @@ use crate::record::idle::{self, Circumstances, IdleCause};
 use crate::record::{Setting, Summary, Unit};
 use crate::ui::{BuildConsole, Verbosity};
 use crate::views::report::{Ahead, BuildFacts};
-use crate::views::{Account, Ending};
+use crate::views::{Account, Ending, closing};
 use crate::{exit, history, tool_call};
 
 /// Maximum number of times that a build begins again because results were withdrawn.
@@ -198,7 +198,10 @@ fn run_once(
     }
     // Without a store, the build runs as if mesh were absent.
     let limits = mesh_supervisor::check_limits().map_err(CliError::from);
-    let store = limits.and_then(|()| home::open_store());
+    let store = limits.and_then(|()| match crate::confinement::is_plain() {
+        true => Err(CliError::new(exit::UNAVAILABLE, "mesh lacks permissions here")),
+        false => home::open_store(),
+    });
     if let (Ok(home), Ok(_)) = (home::directory(), &store) {
         match options.root.as_ref().filter(|_| options.service.is_some()) {
             Some(root) => account.list_calls_in(home, root),
@@ -245,17 +248,19 @@ fn run_once(
     if let Some(cause) = &idle {
         console.note(format_args!("hint: {cause}"));
     }
-    console.note(&summary);
+    let mut lines = closing::lines(&summary, ended.code, &summary);
     if options.mode == ExecutionMode::OnUse
         && summary.unfinished > 0
         && ended.code == Some(exit::SUCCESS)
     {
-        let thunks = super::counted(summary.unfinished, "thunk");
-        console.note(format_args!(
-            "planned {thunks} for later; `mesh force FILE` runs those that a file needs"
-        ));
+        let noun = if closing::is_for_people() { "step" } else { "thunk" };
+        let steps = super::counted(summary.unfinished, noun);
+        lines.insert(
+            1,
+            format!("planned {steps} for later; `mesh force FILE` runs those that a file needs"),
+        );
     }
-    summary.notes().iter().for_each(|note| console.note(note));
+    lines.iter().for_each(|line| console.note(line));
     if repeat.is_some() {
         home::with_store(|it| reliance.remove_outputs(&settlement, (&root, &ended.steps), it))?;
     }
@@ -340,6 +345,7 @@ fn idle_cause(
         has_engine: members::has_isolating_worker(),
         jobs,
         ended_because: ended.early_commit_reason.clone(),
+        names: members::saved_names(),
     };
     idle::cause(summary, &facts)
 }

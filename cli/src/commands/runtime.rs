@@ -17,15 +17,24 @@ const BLOCKING_THREADS_MAX: usize = 1 << 16;
 pub(crate) fn start() -> Result<Runtime, CliError> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let mut builder = Builder::new_multi_thread();
-    builder.worker_threads(cores.div_ceil(CORES_PER_WAITER)).enable_all();
+    builder.worker_threads(cores.div_ceil(CORES_PER_WAITER));
     // A command that runs has two such threads, and must not wait for its second one.
     builder.max_blocking_threads(BLOCKING_THREADS_MAX);
-    builder.build().map_err(CliError::io("starting threads"))
+    with_drivers(builder).map_err(CliError::io("starting threads"))
 }
 
 /// Starts a runtime without threads, for a command that waits for one thing at a time.
 pub(crate) fn start_without_threads() -> Result<Runtime, CliError> {
-    Builder::new_current_thread().enable_all().build().map_err(CliError::io("starting the runtime"))
+    with_drivers(Builder::new_current_thread()).map_err(CliError::io("starting the runtime"))
+}
+
+fn with_drivers(mut builder: Builder) -> std::io::Result<Runtime> {
+    match mesh_watch::packet::has_socket_pairs() {
+        true => builder.enable_all().build(),
+        // Plain commands need only timers.
+        false if crate::confinement::is_plain() => builder.enable_time().build(),
+        false => Err(std::io::Error::other("Unix sockets are forbidden here; allow them")),
+    }
 }
 
 /// Remembers that SIGINT or SIGTERM has arrived.

@@ -23,7 +23,7 @@ use crate::exit;
 use crate::ui::stderr;
 
 /// Variable with a ticket.
-pub(super) const TICKET_VARIABLE: &str = "MESH_TICKET";
+pub(crate) const TICKET_VARIABLE: &str = "MESH_TICKET";
 
 /// Option with which a process of mesh ends with this one.
 const WITH_PARENT: &str = "--with-parent";

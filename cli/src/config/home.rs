@@ -1,6 +1,7 @@
 //! Locations of the user's state and settings: `MESH_HOME`, or the XDG directories.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use mesh_store::{Store, StoreOptions, files};
 
@@ -9,9 +10,12 @@ use crate::error::CliError;
 use crate::exit;
 use crate::ui::stderr;
 
+/// Directory that replaces the home while commands run plainly.
+pub(crate) static SUBSTITUTE: OnceLock<PathBuf> = OnceLock::new();
+
 /// Returns the directory that contains all state.
 pub(crate) fn directory() -> Result<PathBuf, CliError> {
-    directory_with(variable)
+    SUBSTITUTE.get().cloned().map_or_else(|| directory_with(variable), Ok)
 }
 
 /// Returns the directory that contains all state for a process with these variables.
@@ -39,10 +43,18 @@ pub(crate) fn jobs_directory() -> Result<PathBuf, CliError> {
 
 /// Returns the path of the configuration file, which need not exist.
 pub(crate) fn config_file() -> Result<PathBuf, CliError> {
-    match variable("MESH_HOME") {
-        Some(home) => Ok(home.join("config.toml")),
-        None => Ok(config_directory()?.join("mesh/config.toml")),
-    }
+    let path = match variable("MESH_HOME") {
+        Some(home) => home.join("config.toml"),
+        None => config_directory()?.join("mesh/config.toml"),
+    };
+    // Plain commands send nothing, so they may do without settings that they cannot read.
+    let substitute = SUBSTITUTE.get().filter(|_| try_reading(&path).is_err());
+    Ok(substitute.map_or(path, |home| home.join("config.toml")))
+}
+
+/// Opens a file, without waiting if it is a pipe.
+pub(crate) fn try_reading(path: &Path) -> std::io::Result<()> {
+    files::open_followed(path, std::fs::File::options().read(true)).map(drop)
 }
 
 /// Returns the directory for settings of the user's programs.

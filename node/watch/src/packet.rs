@@ -1,8 +1,10 @@
 //! Messages with file descriptors between two processes of this program, over sequenced-packet sockets.
 
-use std::io::{IoSlice, IoSliceMut};
+use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::sync::LazyLock;
 
 use mesh_protocol::codec::{self, Format};
 use mesh_protocol::limits;
@@ -24,6 +26,30 @@ const MESSAGE: Format =
 pub fn socket_pair() -> Result<(OwnedFd, OwnedFd), Errno> {
     let flags = SocketFlags::CLOEXEC;
     rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)
+}
+
+/// Returns true if an error of a socket comes from a policy, such as a filter of system calls.
+#[doc(hidden)]
+pub fn is_forbidden(error: &io::Error) -> bool {
+    let errno = Errno::from_io_error(error);
+    matches!(errno, Some(Errno::PERM | Errno::ACCESS | Errno::NOSYS | Errno::AFNOSUPPORT))
+}
+
+/// Returns false if a policy forbids pairs of sockets, or their use. Tokio needs one for I/O and signals, and the
+/// standard library for each command that it cannot start with posix_spawn(3).
+#[doc(hidden)]
+pub fn has_socket_pairs() -> bool {
+    static ALLOWED: LazyLock<bool> = LazyLock::new(|| {
+        let tried = UnixStream::pair().and_then(|(mut near, mut far)| {
+            near.write_all(&[0])?;
+            far.read_exact(&mut [0])?;
+            // Descriptors travel by other calls.
+            send(&near, &(), &[])?;
+            Ok(receive::<()>(&far).map(drop)?)
+        });
+        !tried.is_err_and(|error| is_forbidden(&error))
+    });
+    *ALLOWED
 }
 
 /// Sends one message with descriptors.

@@ -111,6 +111,7 @@ impl RecordOptions {
             is_joined,
             is_many,
             is_detached,
+            has_group: is_detached && mesh_watch::packet::has_socket_pairs(),
             is_test,
             is_watched: !self.has_network && !self.is_unwatched,
             variant: variant.or(occurrence),
@@ -126,8 +127,10 @@ pub(crate) struct RecordingPlan {
     /// Standard output and standard error are the same file.
     pub(crate) is_joined: bool,
     pub(crate) is_many: bool,
-    /// It gets no input, and a process group of its own.
+    /// It gets no input.
     pub(crate) is_detached: bool,
+    /// It has a process group of its own, to which this process forwards signals.
+    pub(crate) has_group: bool,
     pub(crate) is_test: bool,
     pub(crate) is_watched: bool,
     /// See [`HostedCall::new`].

@@ -1,20 +1,22 @@
 //! A command that runs on this machine, with its trace and its output.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, OnceLock, mpsc};
 
 use mesh_protocol::limits;
 use mesh_store::{BuildError, ErrorKind, Store};
+use mesh_watch::packet::has_socket_pairs;
 use mesh_watch::streams::{Stream, is_null, metadata_of};
 use mesh_watch::{Channel, INPUT_AND_SAVED, Listener, SpawnOptions, WatchedCalls, orphan_handler};
+use rustix::fs::{Access, access};
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process};
 
 use super::copier::Copier;
@@ -46,23 +48,8 @@ impl Recording {
         (plan, probe): (RecordingPlan, Option<Probe>),
         mut foreign: Vec<u32>,
     ) -> Result<(Self, Child), BuildError> {
-        let mut command = Command::new(&recorded.words[0]);
-        command
-            .args(&recorded.words[1..])
-            .current_dir(&recorded.directory)
-            .env_clear()
-            .envs(&recorded.environment);
+        let mut command = command_of(recorded, plan);
         probe.iter().for_each(|it| it.add_to(&mut command, &recorded.environment));
-        if plan.is_detached {
-            command.stdin(Stdio::null()).process_group(0);
-        }
-        if let Some(mask) = recorded.umask() {
-            mesh_watch::set_umask(&mut command, mask);
-        }
-        mesh_watch::end_with_this_thread(&mut command);
-        if plan.is_test {
-            mesh_watch::inherit_only_streams(&mut command);
-        }
         let failed = || BuildError::io("a pipe");
         if let Some(host) = host {
             command.stdin(host.input().try_clone_to_owned().map_err(failed())?);
@@ -126,7 +113,7 @@ impl Recording {
         let options = SpawnOptions { inherited: Vec::new(), foreign, mounts: None, open_files };
         let child = match plan.is_watched {
             true => mesh_watch::spawn(&mut command, calls, options, serve),
-            false => mesh_watch::spawn_unwatched(&mut command, options),
+            false => command.spawn(),
         };
         let child = child.map_err(|error| cannot_start(&recorded.words[0], &error))?;
         // The pipes end with the last process that has them.
@@ -174,6 +161,46 @@ impl Recording {
         };
         Ok((trace, [out, err]))
     }
+}
+
+/// Returns the process to start, without its output streams.
+fn command_of(recorded: &RecordedCommand, plan: RecordingPlan) -> Command {
+    let mut command = Command::new(&recorded.words[0]);
+    if has_socket_pairs() {
+        if let Some(mask) = recorded.umask() {
+            mesh_watch::set_umask(&mut command, mask);
+        }
+        mesh_watch::end_with_this_thread(&mut command);
+        if plan.is_test {
+            mesh_watch::inherit_only_streams(&mut command);
+        }
+    } else {
+        // posix_spawn(3) runs no code before the program, and does not search the command's own PATH.
+        command = Command::new(path_of_program(recorded));
+        command.arg0(&recorded.words[0]);
+    }
+    command.args(&recorded.words[1..]).current_dir(&recorded.directory);
+    command.env_clear().envs(&recorded.environment);
+    if plan.is_detached {
+        command.stdin(Stdio::null());
+    }
+    if plan.has_group {
+        command.process_group(0);
+    }
+    command
+}
+
+/// Searches the program of a command as execvp(3) does. The path of one that is missing does not exist.
+fn path_of_program(
+    RecordedCommand { words, directory, environment, .. }: &RecordedCommand,
+) -> PathBuf {
+    if words[0].as_encoded_bytes().contains(&b'/') {
+        return PathBuf::from(&words[0]);
+    }
+    let path = environment.get(OsStr::new("PATH")).map_or(OsStr::new("/bin:/usr/bin"), |it| it);
+    let mut all = std::env::split_paths(path).map(|it| directory.join(it).join(&words[0]));
+    let found = all.find(|it| it.is_file() && access(it, Access::EXEC_OK).is_ok());
+    found.unwrap_or_else(|| Path::new("/nonexistent").join(&words[0]))
 }
 
 /// Returns the position in a file that is an output stream.

@@ -33,7 +33,7 @@ pub(crate) async fn run_until(
     child: Child,
     mut signals: Signals,
     timeout: Option<Duration>,
-    RecordingPlan { is_detached: has_group, is_watched, is_test, .. }: RecordingPlan,
+    RecordingPlan { has_group, is_watched, is_test, .. }: RecordingPlan,
     mut stopped: watch::Receiver<bool>,
 ) -> Result<Exit, BuildError> {
     let mut was_signalled = false;

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 
 use mesh_protocol::time::Span;
 use mesh_store::{BuildError, ErrorKind};
+use mesh_watch::packet::has_socket_pairs;
 use mesh_watch::process::ancestors::status_of;
 use mesh_watch::process::witness::{SPREADS_WITHIN, Witness};
 use rustix::event::{PollFd, PollFlags, poll};
@@ -34,7 +35,7 @@ impl Signals {
         let ignored = ignored_signals();
         let listen = |kind: SignalKind| {
             let is_ignored = ignored >> (kind.as_raw_value() - 1) & 1 == 1;
-            let listening = (!is_ignored).then(|| signal(kind)).transpose();
+            let listening = (!is_ignored && has_socket_pairs()).then(|| signal(kind)).transpose();
             listening.map_err(BuildError::io("listening to signals"))
         };
         Ok(Self {
