@@ -427,10 +427,11 @@ pub(crate) enum Command {
     /// A forgotten member stays a member, and is listed again when it comes back; `mesh revoke` excludes one.
     /// After 30 days without contact with any node, a member leaves the list automatically.
     ///
-    /// `mesh gc --clear` empties the whole cache. `mesh join --forget` is unrelated: it resets options of the node.
+    /// `mesh join --forget` is unrelated: it resets options of the node.
     #[command(after_help = "Examples:
   mesh forget src/main.o      run the step that made this file again
   mesh forget T…              the same for the id of a step
+  mesh gc --clear             drop all cached results
   mesh forget attic           omit attic from `mesh peers` until it returns")]
     Forget(ForgetArgs),
     /// End this machine's membership, notify the other members, and remove their data

@@ -257,6 +257,6 @@ impl From<ServeError> for CliError {
 impl From<NameError> for CliError {
     fn from(error: NameError) -> Self {
         Self::new(exit::DATA, error)
-            .hint("a name has the form V<64 hex digits>-<length>; `mesh put` prints one")
+            .hint("a name has the form V<64 hex digits>-<length>; `mesh put` prints one, and `mesh help COMMAND` has examples")
     }
 }

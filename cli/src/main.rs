@@ -19,7 +19,6 @@ use args::{
     Args, Command, ConfigCommand, ServiceCommand, StoreCommand, ThunkCommand, ToolchainCommand,
     spelling,
 };
-use clap::Parser;
 use commands::submissions;
 use config::home::with_store;
 use error::CliError;
@@ -50,13 +49,14 @@ fn main() -> std::process::ExitCode {
         }
         _ => {}
     }
-    let args = match Args::try_parse_from(spelling::expanded(&words)) {
+    let args = match args::parse(&words) {
         Ok(args) => args,
-        Err(error) => {
+        Err(mut error) => {
             // Help and version are data, not errors.
             let code = if error.use_stderr() { exit::USAGE } else { exit::SUCCESS };
+            let hint = error.use_stderr().then(|| args::hints::for_refused(&words, &mut error));
             let _ = error.print();
-            print_hint(error.use_stderr().then(|| spelling::for_refused(&words)).flatten());
+            print_hint(hint.flatten());
             return code.into();
         }
     };
@@ -71,6 +71,7 @@ fn main() -> std::process::ExitCode {
         }
         Err(error) => {
             error.print();
+            print_hint(spelling::for_error(&words, error.code()));
             error.code().into()
         }
     }

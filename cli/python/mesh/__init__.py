@@ -1,4 +1,4 @@
-"""Runs Python functions on the machines of a mesh, and remembers their results.
+"""Runs Python functions on the machines of a mesh, and caches their results.
 
     import mesh
 

@@ -27,7 +27,8 @@ def map(
     memory: Optional[int] = None,
     timeout: Optional[float] = None,
     variables: Mapping[str, str] = types.MappingProxyType({}),
-    memo: Memo = True,
+    cache: Memo = True,
+    memo: Optional[Memo] = None,
     local: bool = False,
 ) -> Iterator[Result]:
     """Calls a function for each item, in parallel, and returns the results in the order of the items.
@@ -40,13 +41,14 @@ def map(
     - `memory`: limit of each process, in bytes
     - `timeout`: limit of each process, in seconds
     - `variables`: environment variables for the function, besides those of this process that its Python code reads
-    - `memo`: `True` reuses the results of calls that use neither randomness nor the clock, `"always"` all, `False` none
+    - `cache`: `True` reuses results of calls that use neither randomness nor the clock, `"always"` all, `False` none
+    - `memo`: another name of `cache`
     - `local`: run the calls on this machine, and send nothing to others
 
     If a call raises an exception, so does the iterator when it arrives at this item. The cause of the exception has
     its traceback. Raises `mesh.Error` if mesh cannot run the function.
     """
-    options = Options.of(programs, packages, memory, timeout, variables, memo, local)
+    options = Options.of(programs, packages, memory, timeout, variables, cache, local, memo)
     return _results(_start(function, options, [(arguments, {}) for arguments in zip(*iterables)], Batch()))
 
 
@@ -78,7 +80,7 @@ def _results(calls: List[Call], until: Optional[float] = None) -> Iterator[Any]:
 class Executor(concurrent.futures.Executor):
     """Runs calls on the mesh, with the interface of `concurrent.futures`. The options are those of `mesh.map`.
 
-    Like other executors, it runs every call, unless `memo` is given. Edits of installed packages count from the next
+    Like other executors, it runs every call, unless `cache` is given. Edits of installed packages count from the next
     executor on.
     """
 
@@ -90,10 +92,11 @@ class Executor(concurrent.futures.Executor):
         memory: Optional[int] = None,
         timeout: Optional[float] = None,
         variables: Mapping[str, str] = types.MappingProxyType({}),
-        memo: Memo = False,
+        cache: Memo = False,
+        memo: Optional[Memo] = None,
         local: bool = False,
     ) -> None:
-        self._options = Options.of(programs, packages, memory, timeout, variables, memo, local)
+        self._options = Options.of(programs, packages, memory, timeout, variables, cache, local, memo)
         self._batch = Batch(is_awaited=True)
         self._lock = threading.Lock()
         self._open: Set["concurrent.futures.Future[Any]"] = set()

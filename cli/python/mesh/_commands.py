@@ -20,15 +20,17 @@ def run(
     *,
     inputs: Iterable[Path] = (),
     outputs: Iterable[Path] = (),
-    memo: Union[bool, str] = True,
+    cache: Union[bool, str] = True,
+    memo: Union[bool, str, None] = None,
     local: bool = False,
     **options: Any,
 ) -> "subprocess.CompletedProcess[Any]":
     """Runs a command with `mesh run`, which caches its result. Other options are those of `subprocess.run`.
 
     Without inputs and outputs, the command runs on this machine. With them, any member can run it, unless `local` is
-    true. With `memo=False`, it runs even if its result is known; `memo="always"` is `--repeatable`.
+    true. With `cache=False`, it runs even if its result is known; `cache="always"` is `--repeatable`.
     """
+    memo = cache if memo is None else memo
     arguments: List[Path] = [*_flags(memo, local)]
     for path in inputs:
         arguments += ["--input", path]
@@ -44,15 +46,17 @@ def xargs(
     items: Iterable[Path],
     *,
     jobs: Optional[int] = None,
-    memo: Union[bool, str] = True,
+    cache: Union[bool, str] = True,
+    memo: Union[bool, str, None] = None,
     local: bool = False,
     progress: bool = False,
     **options: Any,
 ) -> "subprocess.CompletedProcess[Any]":
     """Runs a command for each item with `mesh xargs`: `{}` stands for the item. Other options are those of
     `subprocess.run`. The exit status is the number of commands that failed, and 101 if there were more than 100.
-    `memo` and `local` are as in `mesh.run`. With `progress`, standard error shows a bar."""
+    `cache` and `local` are as in `mesh.run`. With `progress`, standard error shows a bar."""
     words = [command] if isinstance(command, str) else list(command)
+    memo = cache if memo is None else memo
     arguments = _flags(memo, local) + (["--jobs", str(jobs)] if jobs else [])
     arguments += ["--repeatable"] * (memo == "always") + ["--bar"] * progress
     separated = b"".join(os.fsencode(item) + b"\0" for item in items)

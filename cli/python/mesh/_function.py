@@ -48,12 +48,14 @@ class Options(NamedTuple):
         memory: Optional[int] = None,
         timeout: Optional[float] = None,
         variables: Mapping[str, str] = types.MappingProxyType({}),
-        memo: Memo = True,
+        cache: Memo = True,
         local: bool = False,
+        memo: Optional[Memo] = None,
     ) -> "Options":
         """Returns the options of a call of `mesh.map`."""
+        name, memo = ("cache", cache) if memo is None else ("memo", memo)
         if memo not in (True, False, "always"):
-            raise ValueError(f'memo must be True, False or "always", not {memo!r}')
+            raise ValueError(f'{name} must be True, False or "always", not {memo!r}')
         return cls(tuple(programs), tuple(packages), memory, timeout, tuple(sorted(variables.items())), memo, local)
 
 

@@ -37,15 +37,20 @@ pub(crate) fn for_refused(line: &[OsString], error: &mut Error) -> Option<String
         ErrorKind::ArgumentConflict | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
             return None;
         }
+        // These have the subcommand `list`, and no machines or cache.
+        _ if command.find_subcommand("list").is_some() => None,
         _ if command.has_subcommands() => {
-            let is_task = depth > 0 || words.first().is_some_and(|it| for_task(&[it]).is_some());
+            let is_task = depth > 0
+                || words.contains(&":::")
+                || words.first().is_some_and(|it| for_task(&[it]).is_some());
             spelling::for_misplaced(line)
                 .or_else(|| spelling::for_program(line).filter(|_| !is_task))
                 .or_else(|| for_task(words))
         }
         ErrorKind::UnknownArgument if wrong.starts_with('-') => spelling::for_program(line)
             .or_else(|| synonym(command, &wrong).map(|option| format!("use {}", described(option))))
-            .or_else(|| for_task(&[&wrong]).filter(|_| wrong.starts_with("--") || wrong == "-S"))
+            .or_else(|| for_task(words).filter(|_| path == "log"))
+            .or_else(|| for_task(&[&wrong]).filter(|_| names_task(&wrong)))
             .or_else(|| other_commands(&root, &wrong).filter(|_| similar.is_none())),
         _ => {
             let takes_program = command.get_positionals().any(Arg::is_last_set);
@@ -57,8 +62,13 @@ pub(crate) fn for_refused(line: &[OsString], error: &mut Error) -> Option<String
     };
     known.or_else(|| {
         let question = similar.map(|name| format!("did you mean `{name}`? ")).unwrap_or_default();
-        Some(question + &for_command(command, &path))
+        Some(question + &for_command(command, &path, wrong.starts_with('-')))
     })
+}
+
+/// Returns true if an option has the same meaning in all tools and commands. Most short ones do not.
+fn names_task(option: &str) -> bool {
+    option.starts_with("--") && option != "--rm" || option == "-S"
 }
 
 /// Returns the best suggestion of clap, unless it is destructive or hidden.
@@ -69,7 +79,7 @@ fn harmless(command: &Command, suggested: ContextValue) -> Option<String> {
     };
     let is_shown = match best.strip_prefix("--") {
         Some(name) => long(command, name).is_some(),
-        None => command.find_subcommand(&best).is_some_and(|it| !it.is_hide_set()),
+        None => command.get_subcommands().any(|it| it.get_name() == best && !it.is_hide_set()),
     };
     (is_shown && !has(DESTRUCTIVE, &best)).then_some(best)
 }
@@ -102,12 +112,13 @@ fn for_task(words: &[&str]) -> Option<String> {
         return Some(advice::for_words(words));
     }
     let (_, text) = TASKS.iter().find(|(entry, _)| is_meant(entry))?;
-    let log = NodeLog::path(&home::directory().unwrap_or_else(|_| "MESH_HOME".into()));
-    Some(text.replace("{log}", &log.to_string_lossy()))
+    let home = home::directory().unwrap_or_else(|_| "MESH_HOME".into());
+    let text = text.replace("{log}", &NodeLog::path(&home).to_string_lossy());
+    Some(text.replace("{home}", &home.to_string_lossy()).replace("{words}", &words.join(" ")))
 }
 
 /// Says what a command accepts.
-fn for_command(command: &Command, path: &str) -> String {
+fn for_command(command: &Command, path: &str, lists_options: bool) -> String {
     if path.is_empty() {
         return "`mesh --help` lists the commands; `mesh build -- CMD` runs any build, and \
                 `mesh run -- CMD` any other command"
@@ -117,7 +128,15 @@ fn for_command(command: &Command, path: &str) -> String {
     let options = options.filter(|it| *it != "help").map(|it| format!("--{it}"));
     let inner = command.get_subcommands().map(|it| it.get_name().to_owned());
     let all = Vec::from_iter(inner.chain(options));
-    let all = if all.is_empty() { "no options".to_owned() } else { all.join(", ") };
-    let examples = command.get_after_help().map(|text| format!("\n{text}")).unwrap_or_default();
-    format!("`mesh {path}` has {all}{examples}")
+    let needed = command.get_positionals().filter(|it| it.is_required_set());
+    let mut lines = Vec::from_iter(needed.map(|it| {
+        let place = if it.is_last_set() { "-- " } else { "" };
+        format!("`mesh {path}` needs {place}{}", described(it))
+    }));
+    if lists_options || lines.is_empty() {
+        let all = if all.is_empty() { "no options".to_owned() } else { all.join(", ") };
+        lines.push(format!("`mesh {path}` has {all}"));
+    }
+    lines.extend(command.get_after_help().map(ToString::to_string));
+    lines.join("\n")
 }

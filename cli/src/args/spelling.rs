@@ -7,6 +7,7 @@ use clap::{Arg, Args as _};
 use mesh_frontend::is_executable;
 
 use super::{BuildArgs, TestArgs};
+use crate::exit;
 
 /// Build tools whose names are commands of mesh, like `make`.
 const BUILD_TOOLS: [&str; 4] = ["ninja", "cmake", "meson", "cargo"];
@@ -119,11 +120,13 @@ pub(super) fn for_program(words: &[OsString]) -> Option<String> {
     let (start, rest) = split(words);
     let mut rest = rest.strip_prefix(&["build".into()]).unwrap_or(rest);
     let (mut options, mut of_tool) = (Vec::new(), Vec::new());
-    while let Some(word) = rest.first().filter(|word| is_option(word) && *word != "--") {
+    let has_tool = rest.iter().take_while(|word| *word != "--").any(|word| is_build_tool(word));
+    let precedes = |word: &OsStr| is_option(word) || word.as_encoded_bytes().contains(&b'=');
+    while let Some(word) = rest.first().filter(|word| precedes(word) && *word != "--") {
         let has_number = rest.get(1).is_some_and(|it| it.to_string_lossy().parse::<u32>().is_ok());
         let (list, count) = match build_option_at(rest) {
             Some(count) => (&mut options, count),
-            None if word == "--jobs" || word.as_encoded_bytes().starts_with(b"-j") => {
+            None if has_tool || word == "--jobs" || word.as_encoded_bytes().starts_with(b"-j") => {
                 (&mut of_tool, 1 + usize::from(has_number))
             }
             None => return None,
@@ -169,6 +172,20 @@ pub(crate) fn for_failed(words: &[OsString]) -> Option<String> {
     let option = options.first()?.display();
     let line = text_of(&build_line(start, &options, &command))?;
     Some(format!("{} got {option}, which is an option of mesh; write `{line}`", tool.display()))
+}
+
+/// Returns a hint for a command that mesh has taken for the name of an object, or a line of a shell for that of a program.
+pub(crate) fn for_error(words: &[OsString], code: u8) -> Option<String> {
+    match (code, split(words).1) {
+        (exit::DATA, [name, program, ..]) if name == "submit" && is_program(program) => Some(
+            "write `mesh submit -i IN -o OUT -- CMD`; for a build, `mesh infer -- make && mesh submit .`".to_owned(),
+        ),
+        (exit::NO_COMMAND, [.., mark, line]) if mark == "--" && line.as_encoded_bytes().contains(&b' ') => {
+            let shell = ["sh".into(), "-c".into(), line.clone()];
+            Some(format!("write `{}`", text_of(&[&words[..words.len() - 1], &shell].concat())?))
+        }
+        _ => None,
+    }
 }
 
 fn build_option_at(words: &[OsString]) -> Option<usize> {
@@ -224,8 +241,4 @@ fn text_of(words: &[OsString]) -> Option<String> {
         word => format!("'{}'", word.replace('\'', r"'\''")),
     });
     Some(format!("mesh {}", Vec::from_iter(quoted).join(" ")))
-}
-
-pub(crate) fn for_refused(words: &[OsString]) -> Option<String> {
-    for_program(words)
 }

@@ -36,6 +36,11 @@ pub(super) const SETTINGS: &str = "config set settings configure edit limit limi
 
 /// Tasks with their advice. The first entry with a word of the command line counts, so verbs precede nouns.
 pub(super) const TASKS: &[(&str, &str)] = &[
+    (
+        "ccache sccache distcc icecc pump",
+        "mesh replaces that tool: write `mesh make`, `mesh cargo build`, or CC='mesh cc'",
+    ),
+    ("clippy bench nextest", "write `mesh cargo {words}`"),
     ("version -v", "`mesh --version` prints the version"),
     ("-z zero zero-stats", "`mesh stats --zero` resets the statistics"),
     (
@@ -43,7 +48,7 @@ pub(super) const TASKS: &[(&str, &str)] = &[
         "`mesh gc --clear` empties the cache, and `mesh gc --quota 5G` shrinks it",
     ),
     (
-        "restart reload",
+        "restart reload daemon-reload",
         "`mesh stop && mesh join --detach` restarts the node; changed limits need no restart",
     ),
     (
@@ -73,7 +78,7 @@ pub(super) const TASKS: &[(&str, &str)] = &[
     ),
     (
         "cache store stats -s show-stats show-adv-stats print-stats statistics hits du df size",
-        "`mesh stats` shows cache hits, `mesh store stats` the size of the cache, and `mesh gc --clear` empties it",
+        "`mesh stats` shows cache hits, `mesh store stats` the size of the cache in {home}, and `mesh gc --clear` empties it",
     ),
     (
         "ls list node nodes members machines hosts host workers worker peer peers show-hosts dist-status ping ip id whoami -S sshlogin on",
@@ -88,7 +93,10 @@ pub(super) const TASKS: &[(&str, &str)] = &[
         "why history last builds report summary verbose debug",
         "`mesh explain` describes the last build, and `mesh explain FILE` one step; MESH_LOG=debug makes a node log more",
     ),
-    ("check diagnose health netcheck bugreport", "`mesh doctor` checks this machine"),
+    (
+        "check diagnose health netcheck bugreport",
+        "`mesh doctor` checks this machine, `mesh config check` its settings, and `mesh cargo check` a Rust package",
+    ),
     (
         "parallel map foreach :::",
         "`mesh xargs gzip ::: *.log` runs a command for each item, like GNU parallel",

@@ -58,7 +58,7 @@ pub(crate) struct TestArgs {
     #[arg(long, conflicts_with_all = ["verbose", "list"])]
     pub(crate) json: bool,
     /// Print a line for each test, not only for those that fail
-    #[arg(short, long)]
+    #[arg(short, long, overrides_with = "verbose")]
     pub(crate) verbose: bool,
     /// Print only failures
     #[arg(short, long, conflicts_with = "verbose")]

@@ -121,7 +121,7 @@ pub(crate) struct XargsArgs {
     /// Read all items first, and show on a terminal how long the rest will take
     #[arg(long)]
     pub(crate) eta: bool,
-    /// The same with a bar; without a terminal, write a line for each percent
+    /// Like --eta, with a progress bar; without a terminal, write a line for each percent
     #[arg(long)]
     pub(crate) bar: bool,
     /// Print only errors, and the output of the commands

@@ -46,7 +46,8 @@ pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
     let root = checked_root(args.root.clone().or(default.root))?;
     let variables = VariableArgs { env: args.env.clone(), env_only: args.env_only };
     let rule = Arc::new(settings.send.watched_rule(&variables, settings.local.value)?);
-    let options = BuildOptions { targets: targets.cloned(), mode, root, rule, ..default };
+    let rerun = default.rerun || args.no_cache;
+    let options = BuildOptions { targets: targets.cloned(), mode, root, rule, rerun, ..default };
     run(&options, &args.work, Verbosity::of(settings.quiet.value))
 }
 
@@ -146,11 +147,11 @@ fn keeping_going(mut command: Vec<OsString>) -> Vec<OsString> {
 pub(crate) fn warning_without_workers() -> Option<String> {
     match members::connected_workers() {
         Ok(workers) if workers.is_empty() => Some(format!(
-            "no other member is connected; thunks run on this machine if none comes within {} s",
+            "no other member is connected; steps run on this machine if none comes within {} s",
             limits::LOCAL_FALLBACK.s()
         )),
         Err(error) if error.code() == exit::UNAVAILABLE => Some(
-            "no node runs for this home, so thunks run on this machine; start one with `mesh join`"
+            "no node runs on this machine, so steps run on this machine; start one with `mesh join`"
                 .to_owned(),
         ),
         _ => None,

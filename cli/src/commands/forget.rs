@@ -137,7 +137,7 @@ fn forget_member(meant: &str) -> Result<(), CliError> {
         exit::NOT_FOUND | exit::UNAVAILABLE => {
             let text = format!("{meant} is neither a file that a build has made nor a member");
             CliError::new(error.code(), text).hint(
-                "`mesh peers` lists the members; mesh knows the files of build steps and remembered commands, and the inputs of tests",
+                "`mesh peers` lists the members; mesh knows the files of build steps and cached commands, and the inputs of tests",
             )
         }
         _ => error,

@@ -338,8 +338,8 @@ fn text(notice: &NodeNotice, is_detached: bool, stop: &str) -> Option<String> {
         NodeNotice::Warning(warning) => format!("warning: {warning}"),
         // The notes of the start have the cause.
         NodeNotice::Held(Some(SharingLimit::NoIsolation)) => return None,
-        NodeNotice::Held(Some(reason)) => format!("accepts no thunks from others: {reason}"),
-        NodeNotice::Held(None) => "accepts thunks from others again".to_owned(),
+        NodeNotice::Held(Some(reason)) => format!("accepts no steps from others: {reason}"),
+        NodeNotice::Held(None) => "accepts steps from others again".to_owned(),
         NodeNotice::Job(peer, JobEvent::Started { name, thunk, .. }) => {
             format!("running for {peer}: {}", describe(*name, thunk))
         }
@@ -364,7 +364,7 @@ fn text(notice: &NodeNotice, is_detached: bool, stop: &str) -> Option<String> {
             "nothing to do for as long as --idle-exit allows".to_owned()
         }
         NodeNotice::Draining => {
-            "finishing thunks from others; press Ctrl-C again to stop at once".to_owned()
+            "finishing steps from others; press Ctrl-C again to stop at once".to_owned()
         }
         NodeNotice::Stopping => "stopping".to_owned(),
     };

@@ -49,7 +49,7 @@ pub(crate) fn run(args: &LeaveArgs) -> Result<(), CliError> {
     stderr::write_line(format_args!("mesh: left {mesh}"));
     if is_shared {
         stderr::write_line(
-            "mesh: this home was cloned or moved, so its key is discarded; a machine with the same key stays a member",
+            "mesh: the state of this machine was cloned or moved, so its key is discarded; a machine with the same key stays a member",
         );
     } else if notified == 0 && membership.members().next().is_some() {
         stderr::write_line(

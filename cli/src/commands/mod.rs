@@ -88,7 +88,7 @@ pub(crate) fn request_node(request: &Request) -> Result<Reply, CliError> {
 
 /// Returns the error for a home without a running node.
 pub(crate) fn no_node_error() -> CliError {
-    CliError::new(exit::UNAVAILABLE, "no node runs for this home")
+    CliError::new(exit::UNAVAILABLE, "no node runs on this machine")
         .hint("start one with `mesh join --detach`; the first time, `mesh init --invite` creates a mesh, and `mesh join TICKET` joins one")
 }
 

@@ -59,7 +59,7 @@ pub(crate) fn read(store: &Store, name: ValueName) -> Result<KeptStream, CliErro
     if name.digest().length > limits::STREAM_OBJECT_BYTES {
         let text = format!("{name} is too long for the output of a job");
         return Err(CliError::new(exit::DATA, text).hint(
-            "a member returned an invalid result; run the job again with --no-memo or --local",
+            "a member returned an invalid result; run the job again with --no-cache or --local",
         ));
     }
     let object = store.read(name.digest(), limits::STREAM_OBJECT_BYTES)?;

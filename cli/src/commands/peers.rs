@@ -34,7 +34,7 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
     }
     if peers.listening.is_empty() {
         stderr::write_line(
-            "mesh: no node runs for this home; the list is from its last run (`mesh join` starts it)",
+            "mesh: no node runs on this machine; the list is from its last run (`mesh join` starts it)",
         );
     }
     print_line(format_args!("self       {}  {}", short(peers.own), peers.name))?;

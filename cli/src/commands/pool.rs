@@ -101,7 +101,7 @@ pub(super) fn options(
     };
     if reach == Reach::All && members::peers().is_err_and(|it| it.code() == exit::UNAVAILABLE) {
         stderr::write_line(
-            "mesh: no node runs for this home, so everything runs here; start one with `mesh join`",
+            "mesh: no node runs on this machine, so everything runs here; start one with `mesh join`",
         );
     }
     let jobs = args.jobs.map_or(settings.resources().slots as usize, Jobs::here);

@@ -85,7 +85,9 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
         });
         end.not_shared.iter().for_each(|reason| stderr::write_line(format_args!("mesh: {reason}")));
         if let Some(reason) = end.uncacheable {
-            stderr::write_line(format_args!("mesh: the next call runs it again: {reason}"));
+            stderr::write_line(format_args!(
+                "mesh: not cached, so mesh runs it again next time: {reason}"
+            ));
         }
     }
     if end.is_timed_out {

@@ -314,7 +314,7 @@ async fn execute(
     });
     let session = Session::open(store, options).await;
     let Some(tag) = planned.thunk.spec().outputs.keys().next() else {
-        return Err(CliError::new(exit::INTERNAL, "the thunk has no outputs"));
+        return Err(CliError::new(exit::INTERNAL, "the step has no outputs"));
     };
     // Not an error yet: an optional output may be missing, and the outcome has the exit status.
     let answer = session.submit(OutputRef { thunk: name, tag: tag.clone() }).await;

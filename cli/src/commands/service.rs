@@ -71,7 +71,7 @@ pub(crate) fn uninstall() -> Result<(), CliError> {
     let path = path(&name)?;
     if !is_there_and_ours(&path)? {
         let text = format!(
-            "the service is not installed for this home: {} does not exist",
+            "the service is not installed for this MESH_HOME: {} does not exist",
             path.display()
         );
         return Err(CliError::new(exit::NOT_FOUND, text));

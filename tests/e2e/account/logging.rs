@@ -114,7 +114,7 @@ fn a_detached_node_rotates_its_long_log_and_a_second_one_leaves_it() {
     more.write_all(&vec![b'y'; LONG]).unwrap();
     mesh.ok(["pause"]);
     wait_until("the long log to be rotated", || {
-        read("node.log.old").ends_with("mesh: accepts no thunks from others: paused by its owner\n")
+        read("node.log.old").ends_with("mesh: accepts no steps from others: paused by its owner\n")
     });
     mesh.ok(["resume"]);
     // A node that stops no longer reports changes.
@@ -122,7 +122,7 @@ fn a_detached_node_rotates_its_long_log_and_a_second_one_leaves_it() {
     mesh.ok(["stop"]);
     let rest = read("node.log");
     assert!(
-        after_timestamp(&rest).starts_with("mesh: accepts thunks from others again\n"),
+        after_timestamp(&rest).starts_with("mesh: accepts steps from others again\n"),
         "{rest}"
     );
     assert!(rest.ends_with("mesh: stopping\n"), "{rest}");

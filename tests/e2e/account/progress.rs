@@ -308,7 +308,7 @@ fn a_node_shows_the_thunks_that_it_runs_and_their_requesters() {
     assert!(node.wait().unwrap().success());
     let lines: Vec<&str> = terminal.lines.iter().map(String::as_str).collect();
     assert!(lines[..lines.len() - 1].iter().all(|line| line.starts_with("mesh: ")), "{lines:#?}");
-    for told in ["mesh: accepts no thunks from others: paused by its owner", "mesh: stopping"] {
+    for told in ["mesh: accepts no steps from others: paused by its owner", "mesh: stopping"] {
         assert!(lines.contains(&told), "{told}: {lines:#?}");
     }
 }

@@ -93,7 +93,7 @@ pub(crate) fn run(args: &BurstArgs) -> Result<(), CliError> {
             let reason = run
                 .failure
                 .as_deref()
-                .unwrap_or("they did not join, lack what the thunks demand, or end before a thunk does (--max-lifetime, or the timeout of a function)");
+                .unwrap_or("they did not join, lack what the steps demand, or end before a step does (--max-lifetime, or the timeout of a function)");
             Err(CliError::new(exit::UNAVAILABLE, format_args!("the workers of three attempts ended without a result: {reason}"))
                 .hint("--dry-run prints the command that starts them; they must be able to reach this machine (--address)"))
         }
@@ -242,7 +242,7 @@ impl Run<'_> {
         let state = format!(
             "{connected} of {} connected, {} left, {}",
             counted(all, "worker"),
-            counted(backlog.thunks, "thunk"),
+            counted(backlog.thunks, "step"),
             self.cost()
         );
         self.line.draw(&state);

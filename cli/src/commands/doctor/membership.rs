@@ -46,7 +46,7 @@ fn membership(details: &Details) -> Check {
 fn network(details: &Details) -> Check {
     if !matches!(node_status(), Ok(Some(_))) {
         let hint = "`mesh join` starts it; until then, builds run on this machine";
-        return check("network", Status::Limited, "no node runs for this home".to_owned(), hint);
+        return check("network", Status::Limited, "no node runs on this machine".to_owned(), hint);
     }
     let with = |presence| details.members.iter().filter(move |it| it.presence == presence);
     let (connected, absent) = (with(Presence::Connected).count(), with(Presence::Absent).count());

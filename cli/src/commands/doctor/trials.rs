@@ -23,7 +23,7 @@ const STORE_HINT: &str =
     "correct the settings, make room, or set MESH_HOME to a directory that you can write to";
 const THUNK_HINT: &str = "the other checks show the cause; until then, this machine runs nothing for \
     others, and `mesh run -i`, `mesh force` and Python functions need another member";
-const COMMAND_HINT: &str = "`mesh run`, `xargs` and `test` remember nothing; \
+const COMMAND_HINT: &str = "`mesh run`, `xargs` and `test` cache nothing; \
     see the check \"watching builds\", and set TMPDIR to a directory that you can write to";
 const BUILD_HINT: &str = "builds would not be cached; let `cc` in PATH be GCC or clang itself, \
     and mend the other checks that are broken";

@@ -55,7 +55,7 @@ pub(super) async fn serve(
     if token.is_none() && !args.no_token {
         return Err(CliError::new(
             exit::USAGE,
-            format_args!("without a token, anybody who reaches {address} can run thunks"),
+            format_args!("without a token, anybody who reaches {address} can run commands"),
         )
         .hint(format!("set {TOKEN_VARIABLE} here and for `mesh burst`, or pass --no-token")));
     }

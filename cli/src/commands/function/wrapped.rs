@@ -68,7 +68,7 @@ impl WrappedRequest {
             _ if is_signed => {}
             Some(token) => token.check(given.map(|(_, value)| value.as_bytes()))?,
             None => stderr::write_line(format_args!(
-                "mesh: warning: anybody who reaches this URL can run thunks; set {TOKEN_VARIABLE}"
+                "mesh: warning: anybody who reaches this URL can run commands; set {TOKEN_VARIABLE}"
             )),
         }
         let body = self.body.as_deref().unwrap_or_default().as_bytes();

@@ -69,7 +69,7 @@ impl JobList {
             (Some(problem), _) => one_line(problem),
             (None, Some(leader)) => {
                 format!(
-                    "{finished}/{} thunks, led by {}",
+                    "{finished}/{} steps, led by {}",
                     finished.saturating_add(left),
                     self.name(leader)
                 )

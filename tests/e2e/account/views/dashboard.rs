@@ -210,7 +210,7 @@ fn only_the_printed_address_on_this_machine_gives_access_and_only_for_reading() 
         let answer = dashboard.ask(request);
         assert_eq!(answer.split(' ').nth(1), Some(&*status.to_string()), "{request}: {answer}");
     }
-    assert_eq!(dashboard.get("pool")["problem"], "no node runs for this home");
+    assert_eq!(dashboard.get("pool")["problem"], "no node runs on this machine");
     let refused = home.run(["dashboard", "--listen", "0.0.0.0:9475"]);
     assert!(refused.code == Some(64) && refused.stderr.contains("loopback"), "{refused:?}");
 }

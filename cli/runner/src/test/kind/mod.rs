@@ -364,12 +364,14 @@ fn kind_of(path: &Path) -> Result<Named, BuildError> {
                 .then_some(Named::Libtest)
                 .or(pytest::is_in(directory).then_some(Named::Pytest))
         })
+    } else if matches!(path.try_exists(), Ok(false)) {
+        let error =
+            BuildError::new(ErrorKind::NotFound, format!("{text}: No such file or directory"));
+        return Err(
+            error.hint("`mesh test` alone finds the suite, and --filter TEXT selects tests")
+        );
     } else {
-        let program = std::fs::read(path).map_err(|error| {
-            BuildError::io(path)(error).hint(
-                "`mesh test` alone finds the suite in this directory, and --filter TEXT selects tests by name",
-            )
-        })?;
+        let program = std::fs::read(path).map_err(BuildError::io(path))?;
         let marks = [
             ("gtest_", Named::Gtest),
             ("_ZN7testing4Test", Named::Gtest),
