@@ -9,7 +9,8 @@ use std::process::Command;
 
 const OPTIONS: &[&str] = &[
     "--edition=2024",
-    "-Dwarnings",
+    // Each release of Rust adds lints, some of them as errors. `.ci/run` checks these sources instead.
+    "--cap-lints=warn",
     "-Copt-level=2",
     "-Cpanic=abort",
     "-Clink-arg=-nostartfiles",
