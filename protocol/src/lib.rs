@@ -30,5 +30,5 @@ pub mod time;
 pub mod typed;
 pub mod wire;
 
-pub use model::{graph, name, path, peer, relocation, thunk, tree};
+pub use model::{graph, name, outcome, path, peer, relocation, thunk, tree};
 pub use wire::outboard;

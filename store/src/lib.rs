@@ -48,7 +48,7 @@ pub mod verify;
 pub use blob::stat_cache::NamedFile;
 pub use blob::{Incoming, ObjectReader, ReceiveResult};
 pub use build_error::{BuildError, ErrorKind};
-pub use durability::SYNC_NAME;
+pub use mesh_protocol::limits::SYNC_NAME;
 pub use store::Store;
 pub use store::error::{StoreError, is_disk_full};
 pub use store::notice::{Notice, RebuildReason};

@@ -12,12 +12,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use mesh_protocol::name::ThunkName;
+use mesh_protocol::outcome::Outcome;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::force::ThunkEvent;
 use mesh_protocol::sched::offload::{Recall, WorkId};
 use mesh_protocol::shared;
 use mesh_protocol::thunk::{Thunk, Usage};
-use mesh_sandbox::Outcome;
 use serde::{Deserialize, Serialize};
 
 pub use self::calls::{CommandEnd, LocalCause, ReturnCause};

@@ -21,3 +21,6 @@ pub const PUTS_KEPT: usize = RECORDS_PUBLISHED / 10;
 
 /// Maximum number of names in one message that tells a node about newly stored objects.
 pub const STORED_NAMES: usize = 1024;
+
+/// Name of the child process that writes the store to its disk. The kernel keeps at most 15 bytes of a name.
+pub const SYNC_NAME: &std::ffi::CStr = c"store-sync";

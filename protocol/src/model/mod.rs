@@ -4,6 +4,7 @@
 
 pub mod graph;
 pub mod name;
+pub mod outcome;
 pub mod path;
 pub mod peer;
 mod reduction;

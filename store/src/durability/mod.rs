@@ -4,5 +4,3 @@ pub(crate) mod commit;
 pub(crate) mod mark;
 pub(crate) mod recovery;
 mod sync;
-
-pub use sync::SYNC_NAME;

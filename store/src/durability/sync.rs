@@ -7,17 +7,14 @@
 //! each page that is written afterwards, several times a second.
 #![allow(unsafe_code)]
 
-use std::ffi::CStr;
 use std::fs::File;
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::ptr;
 
+use mesh_protocol::limits::SYNC_NAME;
 use rustix::process::{Pid, WaitOptions, waitpid};
-
-/// Name of the child process.
-pub const SYNC_NAME: &CStr = c"store-sync";
 
 const STACK_BYTES: usize = 64 * 1024;
 

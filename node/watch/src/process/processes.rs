@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use mesh_interposer::frame::SOCKET_VARIABLE;
-use mesh_store::SYNC_NAME;
+use mesh_protocol::limits::SYNC_NAME;
 use rustix::process::{
     Pid as ProcessId, Signal, WaitId, WaitIdOptions, WaitOptions, getpgid, getpgrp, kill_process,
     waitid, waitpid,
