@@ -2,7 +2,7 @@
 # Compares the speed of the simulator with that of SimGrid on bags of tasks: simulations/validation/speed.sh [MESH]
 #
 # MESH is the program (default: mesh). Needs g++ and Debian's libsimgrid-dev. The two draw different durations, so
-# their makespans are similar but not equal. tests/simgrid.rs compares makespans for equal graphs.
+# their makespans are similar but not equal. tests/simulator/simgrid.rs compares makespans for equal graphs.
 set -euo pipefail
 export LC_ALL=C
 mesh=$(realpath "$(command -v "${1:-mesh}")")

@@ -1,13 +1,12 @@
 //! Churn and owners in their steady state.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
-
-mod common;
 
 use std::path::Path;
 
 use mesh_simulations::experiment::Scenario;
 use mesh_simulations::kernel::{Distribution, Purpose, RandomStream};
 use mesh_simulations::platform::{Churn, Outage};
+
+use crate::common;
 
 /// A user who executes no tasks, and hosts that are away half of the time.
 const HALF: &str = "title = 'half'

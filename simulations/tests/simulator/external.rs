@@ -1,13 +1,12 @@
 //! External policies. Needs Python 3.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
-
-mod common;
 
 use std::fs;
 use std::path::Path;
 
 use mesh_simulations::simulation::Outcome;
 use tempfile::TempDir;
+
+use crate::common;
 
 /// Builds on unreliable hosts of unequal speed, with leases in advance.
 const ROUGH: &str = "title = 'rough'

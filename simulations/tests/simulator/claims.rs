@@ -1,13 +1,12 @@
 //! Claim protocols.
-#![allow(clippy::unwrap_used, missing_docs)] // a failed step fails the test
-
-mod common;
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use mesh_simulations::experiment::Scenario;
 use mesh_simulations::simulation::{Outcome, Summary};
+
+use crate::common;
 
 const WAYS: [&str; 4] = ["pull", "broadcast", "central", "probing"];
 

@@ -1,12 +1,11 @@
 //! The parts of a node beyond claims and leases: transfers, stores, volunteers, heartbeats, and the limits of nodes.
-#![allow(clippy::unwrap_used, missing_docs)] // a failed step fails the test
-
-mod common;
 
 use std::path::Path;
 
 use mesh_simulations::experiment::Scenario;
 use mesh_simulations::simulation::{Outcome, Summary};
+
+use crate::common;
 
 /// A user who executes no tasks, and ten workers.
 const MESH: &str = "title = 'a test'

@@ -1,5 +1,4 @@
 //! Runs every scenario at a small size, and checks what its description claims.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

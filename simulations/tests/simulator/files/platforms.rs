@@ -1,4 +1,4 @@
-//! A platform file is refused only for what a simulation needs. `tests/simgrid.rs` checks the routes.
+//! A platform file is refused only for what a simulation needs. `tests/simulator/simgrid.rs` checks the routes.
 
 use super::*;
 

@@ -1,7 +1,4 @@
 //! Metrics in the cases that invite a wrong number: unusable hosts, owners, the horizon, changed files and replays.
-#![allow(clippy::unwrap_used, missing_docs)] // a failed step fails the test
-
-mod common;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,6 +9,8 @@ use mesh_simulations::experiment::{
     Grid, Measured, Replay, Scenario, Sweep, SweepResult, write_tasks,
 };
 use mesh_simulations::policy::PolicyName;
+
+use crate::common;
 
 /// A user who executes no tasks, and 4,000 s of work for each of three workers.
 const BAG: &str = "title = 'a test'

@@ -1,5 +1,4 @@
 //! Compares simulations with closed-form results.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::path::Path;
 

@@ -1,14 +1,8 @@
 //! Input files: workflows, logs of jobs, platforms and outages.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
-mod common;
-#[path = "files/dependencies.rs"]
 mod dependencies;
-#[path = "files/logs.rs"]
 mod logs;
-#[path = "files/platforms.rs"]
 mod platforms;
-#[path = "files/untrusted.rs"]
 mod untrusted;
 
 use std::io::Write;
@@ -17,6 +11,8 @@ use mesh_simulations::experiment::Scenario;
 use mesh_simulations::policy::PolicyName;
 use mesh_simulations::workload::TaskId;
 use proptest::prelude::*;
+
+use crate::common;
 
 const HOSTS: &str = "[[platform.hosts]]\nname = 'node'\ncount = 2\ncores = 2\n";
 const WORKFLOW: &str = "workload={kind = 'workflow', file = 'input'}";

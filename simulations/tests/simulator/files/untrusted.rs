@@ -43,7 +43,7 @@ const IS_CHILD: &str = "MESH_TEST_LIMITED_MEMORY";
 fn files_that_exceed_the_memory_are_refused() {
     if std::env::var_os(IS_CHILD).is_none() {
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", "untrusted::files_that_exceed_the_memory_are_refused"]);
+        command.args(["--exact", "files::untrusted::files_that_exceed_the_memory_are_refused"]);
         // Further arenas would reserve address space that no table uses.
         let output = command.env(IS_CHILD, "1").env("MALLOC_ARENA_MAX", "1").output().unwrap();
         let printed = String::from_utf8_lossy(&output.stdout);

@@ -1,7 +1,4 @@
 //! Plans whose data travel as soon as they exist. `simgrid.rs` compares them with SimGrid.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
-
-mod common;
 
 use std::path::Path;
 
@@ -9,6 +6,8 @@ use mesh_simulations::experiment::Scenario;
 use mesh_simulations::policy::PolicyName;
 use mesh_simulations::simulation::Outcome;
 use mesh_simulations::workload::{Builder, Graph, Spec};
+
+use crate::common;
 
 /// Two workers, between which a megabyte takes one second. Only the slow one has much memory.
 const PAIR: &str = "title = 'pair'

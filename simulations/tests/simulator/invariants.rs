@@ -1,12 +1,11 @@
 //! Invariants that hold under every policy and every fault.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
-
-mod common;
 
 use std::path::Path;
 
 use mesh_simulations::experiment::{Scenario, run_seeds, write_summaries, write_tasks};
 use mesh_simulations::policy::PolicyName;
+
+use crate::common;
 
 /// Builds on unreliable hosts of unequal speed, with slow executions and a busy network.
 const ROUGH: &str = "title = 'rough'

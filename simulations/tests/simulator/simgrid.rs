@@ -1,7 +1,6 @@
 //! Compares the simulator with SimGrid for the same workflows, hosts, placements and network
 //! models. `validation/simgrid_golden.py` and `validation/compare_files.py` compute the expected
 //! values.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::path::Path;
 

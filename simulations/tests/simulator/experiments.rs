@@ -1,5 +1,4 @@
 //! Sweeps, comparisons and reports.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -125,7 +124,7 @@ fn a_comparison_claims_no_more_than_its_data_show() {
 
 #[test]
 fn the_documented_scenario_runs() {
-    let guide = include_str!("../../docs/simulator/scenarios.md");
+    let guide = include_str!("../../../docs/simulator/scenarios.md");
     let toml = guide.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
     let document = Document::parse(toml, "guide", Path::new("")).unwrap();
     let scenario = Scenario::read(&document).unwrap();

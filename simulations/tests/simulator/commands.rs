@@ -1,12 +1,11 @@
 //! Jobs whose tasks are commands, as those of `mesh xargs`.
-#![allow(clippy::unwrap_used, missing_docs)] // a failed step fails the test
-
-mod common;
 
 use std::path::Path;
 
 use mesh_protocol::limits;
 use mesh_simulations::simulation::Outcome;
+
+use crate::common;
 
 const MESH: &str = "title = 'a test'
     fidelity = 'protocol'

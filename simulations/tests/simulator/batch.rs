@@ -1,12 +1,11 @@
 //! Batch jobs on hosts of unequal speed: their slowdown, and their wall-time limits.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
-
-mod common;
 
 use mesh_simulations::experiment::{Scenario, write_tasks};
 use mesh_simulations::policy::PolicyName;
 use mesh_simulations::report::answer;
 use mesh_simulations::simulation::Outcome;
+
+use crate::common;
 
 /// Reads a log for hosts with one core and these speeds.
 fn scenario(log: &str, speeds: &[f64], settings: &[&str]) -> Scenario {

@@ -1,12 +1,11 @@
 //! External policies beside the parts of a node that also place tasks: the verification of volunteers, and sessions of
 //! commands. Needs Python 3.
-#![allow(clippy::unwrap_used, missing_docs)] // a failed step fails the test
-
-mod common;
 
 use std::path::Path;
 
 use mesh_simulations::simulation::Outcome;
+
+use crate::common;
 
 const MESH: &str = "title = 'a test'
     fidelity = 'protocol'

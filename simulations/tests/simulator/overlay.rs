@@ -1,5 +1,4 @@
 //! Views in large meshes.
-#![allow(missing_docs)]
 
 use mesh_protocol::limits;
 use mesh_protocol::time::Span;

@@ -1,7 +1,4 @@
 //! The mesh engine, which runs the protocol's own state machines.
-#![allow(clippy::unwrap_used, missing_docs)] // a failed step fails the test
-
-mod common;
 
 use std::path::Path;
 
@@ -9,6 +6,8 @@ use mesh_protocol::sched::placement::PlacementName;
 use mesh_simulations::experiment::Scenario;
 use mesh_simulations::simulation::{Outcome, Summary};
 use mesh_simulations::workload::ObjectOrigin;
+
+use crate::common;
 
 /// Creates a platform of 30 hosts with two cores each and 0.5 ms between them.
 fn scenario(root: &str, hosts: &str, workload: &str, policy: &str) -> Result<Scenario, String> {
@@ -434,17 +433,12 @@ fn a_user_with_too_little_memory_executes_no_tasks() {
     assert!(outcome.tasks.iter().all(|task| task.host.0 < 30));
 }
 
-mod sizes {
-    use super::run;
-
-    #[test]
-    fn one_requester_keeps_its_maximum_of_workers_busy() {
-        let workers = mesh_protocol::limits::CLAIMANTS;
-        let hosts =
-            format!("[[platform.hosts]]\nname = 'more'\ncount = {}\ncores = 1", workers - 30);
-        let summary =
-            run(&hosts, &format!("kind = 'bag'\ntasks = {}\nwork = '10 s'", 4 * workers)).summary;
-        assert!(summary.makespan_s < 42.0, "{}", summary.makespan_s);
-        assert_eq!(summary.repeated, 0);
-    }
+#[test]
+fn one_requester_keeps_its_maximum_of_workers_busy() {
+    let workers = mesh_protocol::limits::CLAIMANTS;
+    let hosts = format!("[[platform.hosts]]\nname = 'more'\ncount = {}\ncores = 1", workers - 30);
+    let summary =
+        run(&hosts, &format!("kind = 'bag'\ntasks = {}\nwork = '10 s'", 4 * workers)).summary;
+    assert!(summary.makespan_s < 42.0, "{}", summary.makespan_s);
+    assert_eq!(summary.repeated, 0);
 }

@@ -1,5 +1,4 @@
 //! Policies on graphs that are small enough to schedule by hand.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::path::Path;
 

@@ -1,7 +1,4 @@
 //! The columns of `summary.csv` against closed forms, on hosts of unequal speed.
-#![allow(clippy::unwrap_used, reason = "helpers of tests")]
-
-mod common;
 
 use std::path::Path;
 
@@ -10,6 +7,8 @@ use mesh_simulations::kernel::SimTime;
 use mesh_simulations::policy::PolicyName;
 use mesh_simulations::simulation::Summary;
 use mesh_simulations::workload::{Builder, Spec};
+
+use crate::common;
 
 /// A user who executes no tasks, and two workers, which take 10 s and 80 s for the task.
 const UNEQUAL: &str = "title = 'unequal'

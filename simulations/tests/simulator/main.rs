@@ -1,0 +1,25 @@
+//! Tests of the simulator. They are one program, because each program would compile the same generic code again.
+#![allow(clippy::unwrap_used, missing_docs)] // a failed step fails the test
+
+mod batch;
+mod churn;
+mod claims;
+mod closed_forms;
+mod commands;
+mod common;
+mod definitions;
+mod directed;
+mod early;
+mod experiments;
+mod external;
+mod files;
+mod invariants;
+mod membership;
+mod mesh;
+mod metrics;
+mod node;
+mod overlay;
+mod policies;
+mod scenarios;
+mod simgrid;
+mod volunteers;
