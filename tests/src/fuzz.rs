@@ -24,9 +24,6 @@ use crate::{Random, memory};
 /// Number of damaged inputs for a target, unless a time is set.
 const CASES: u64 = 2_000;
 
-/// Time after which a target that runs in CI stops early.
-const TIME_MAX: Duration = Duration::from_secs(1);
-
 /// Interval, in cases, at which a piece of the input is repeated until the input has [`LONG_BYTES`].
 const LONG_EVERY: u64 = 200;
 
@@ -147,9 +144,9 @@ impl Fuzz {
         assert!(accepted > 0, "{} accepts none of {given} inputs", self.name);
         let by_hand = std::env::var("MESH_FUZZ_SECONDS").ok();
         let seconds = by_hand.map(|text| text.parse().expect("MESH_FUZZ_SECONDS is a number"));
-        let time = seconds.map_or(TIME_MAX, Duration::from_secs);
+        let time = seconds.map(Duration::from_secs);
         let (begun, mut cases) = (Instant::now(), 0);
-        while begun.elapsed() < time && (seconds.is_some() || cases < CASES) {
+        while time.map_or(cases < CASES, |time| begun.elapsed() < time) {
             cases += 1;
             let input = damaged(&self.pool, &mut random, cases % LONG_EVERY == 0);
             if take(&input) && input.len() < KEPT_BYTES {
@@ -270,9 +267,9 @@ mod tests {
     #[should_panic(expected = "ns for")]
     fn quadratic_time_fails() {
         run(|bytes| {
-            let ends = (0..bytes.len()).step_by(16);
-            let sums = ends.map(|end| bytes[..end].iter().fold(0, |sum, byte| sum ^ byte));
-            std::hint::black_box(sums.max());
+            // Spins, because a fixed amount of work is either too little for a fast machine or long on a slow one.
+            let end = processor_ns() + (bytes.len() as u64).pow(2) / 20;
+            while (1..end).contains(&processor_ns()) && bytes.len() > KEPT_BYTES {}
             true
         });
     }

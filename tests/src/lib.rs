@@ -6,6 +6,7 @@ mod build_scenario;
 mod container;
 mod faults;
 mod fuzz;
+mod load;
 mod memory;
 mod network;
 mod node;
@@ -31,6 +32,7 @@ pub use build_scenario::{BuildMode, BuildScenario};
 use container::Container;
 pub use faults::{Chaos, Fault};
 pub use fuzz::Fuzz;
+use load::Load;
 pub use network::{Host, Network, Ports};
 pub use node::{NodeProcess, PATIENCE};
 pub use processes::{
@@ -57,6 +59,7 @@ pub struct MeshHome {
     container: Option<Container>,
     /// Its node has a root directory without any other program.
     has_empty_root: bool,
+    load: Load,
 }
 
 /// Script that runs a program in a root with only itself, its libraries, its home and the files of the kernel.
@@ -91,7 +94,14 @@ impl MeshHome {
     /// Creates a user with an empty home.
     pub fn new() -> Self {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
-        Self { home, host: None, other: None, container: None, has_empty_root: false }
+        Self {
+            home,
+            host: None,
+            other: None,
+            container: None,
+            has_empty_root: false,
+            load: Load::Idle,
+        }
     }
 
     /// Creates an ordinary user with an empty home. Unless this process is root, it records a skipped test
@@ -132,6 +142,31 @@ impl MeshHome {
         Self { host: Some(host), ..Self::new() }
     }
 
+    /// Lets its node measure the load of this machine, and give way to real processes. The test belongs to the tier
+    /// `load`, whose tests run alone.
+    #[must_use]
+    pub fn with_real_load(self) -> Self {
+        Self { load: Load::Real, ..self }
+    }
+
+    /// Gives it an owner who is idle until [`Self::set_busy_cores`].
+    #[must_use]
+    pub fn with_owner(self) -> Self {
+        let file = tempfile::NamedTempFile::new().expect("a temporary file can be made");
+        Self { load: Load::Supplied(file.into_temp_path()), ..self }
+    }
+
+    /// Sets the number of cores that the owner of [`Self::with_owner`] keeps busy.
+    pub fn set_busy_cores(&self, cores: u32) {
+        let Load::Supplied(path) = &self.load else { panic!("this home has no owner") };
+        std::fs::write(path, cores.to_string()).expect("the load can be written");
+    }
+
+    /// Returns the variables that its commands need.
+    pub fn variables(&self) -> [(&'static str, &Path); 2] {
+        [("MESH_HOME", self.home()), (load::VARIABLE, self.load.path())]
+    }
+
     /// Returns its host, or `None` if it is on this machine itself.
     pub fn host(&self) -> Option<&Host> {
         self.host.as_ref()
@@ -148,7 +183,7 @@ impl MeshHome {
             Some(own) => self.program(own),
             None => self.program(binary()),
         };
-        command.args(arguments).env("MESH_HOME", self.home()).stdin(Stdio::null());
+        command.args(arguments).envs(self.variables()).stdin(Stdio::null());
         command
     }
 
@@ -162,7 +197,7 @@ impl MeshHome {
                 .into_iter()
                 .map(|argument| argument.as_ref().to_string_lossy().into_owned())
                 .collect();
-            return container.command(&binary(), &arguments, &[("MESH_HOME", self.home())]);
+            return container.command(&binary(), &arguments, &self.variables());
         }
         let mut command = self.program("setpriv");
         command.args(["--pdeathsig", "KILL", "--"]);
@@ -170,7 +205,7 @@ impl MeshHome {
             command.args(["unshare", "--mount", "sh", "-ec", IN_EMPTY_ROOT]);
         }
         command.arg(self.other.clone().unwrap_or_else(binary)).args(arguments);
-        command.env("MESH_HOME", self.home()).stdin(Stdio::null());
+        command.envs(self.variables()).stdin(Stdio::null());
         command
     }
 
@@ -178,7 +213,7 @@ impl MeshHome {
     pub fn shell_in_container(&self, line: &str) -> Command {
         let container = self.container.as_ref().expect("the user has a container");
         let arguments = ["-ec".to_owned(), line.to_owned()];
-        container.command(Path::new("/bin/sh"), &arguments, &[("MESH_HOME", self.home())])
+        container.command(Path::new("/bin/sh"), &arguments, &self.variables())
     }
 
     fn program(&self, program: impl AsRef<OsStr>) -> Command {

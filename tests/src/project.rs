@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
 
+use crate::load::{self, Load};
 use crate::{Finished, MeshHome, Report, Snapshot, binary, finished, skip};
 
 /// Modification time of the sources of [`Project::made`]: a day in 2001.
@@ -171,6 +172,7 @@ impl Project {
         command
             .env("PATH", path)
             .env("LANG", "C.UTF-8")
+            .env(load::VARIABLE, Load::Idle.path())
             .env("HOME", self.place.path().join("home"));
         command.envs(self.environment.iter().cloned());
         command

@@ -1,7 +1,5 @@
 //! Random choices that a seed repeats.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 /// Variable with the seed of a failed test, which repeats its choices.
 const SEED_VARIABLE: &str = "MESH_TESTS_SEED";
 
@@ -22,12 +20,10 @@ pub struct Random {
 }
 
 impl Random {
-    /// Creates a sequence from the seed in `MESH_TESTS_SEED`, or from the time, and prints the seed.
+    /// Creates a sequence from the seed in `MESH_TESTS_SEED`, or from 1, and prints the seed.
     pub fn new() -> Self {
-        let seed = match std::env::var(SEED_VARIABLE) {
-            Ok(seed) => seed.parse().expect("MESH_TESTS_SEED is a number"),
-            Err(_) => SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs()),
-        };
+        let seed = std::env::var(SEED_VARIABLE)
+            .map_or(1, |seed| seed.parse().expect("MESH_TESTS_SEED is a number"));
         Self::of(seed)
     }
 

@@ -36,9 +36,17 @@ pub fn missing(reason: impl Display) {
 }
 
 /// Returns whether a program is installed. Otherwise records a skip, as [`missing`] does.
+///
+/// # Panics
+/// In the tier `basic`, which must not depend on what is installed beside Rust.
 #[track_caller]
 #[must_use]
 pub fn has_program(program: &str) -> bool {
+    let is_basic = std::env::var_os("MESH_TESTS_TIER").is_some_and(|tier| tier == "basic");
+    assert!(
+        !is_basic || program == "rustc",
+        "this test needs {program}: give it another tier in tests/suite/tiers"
+    );
     let is_there = is_installed(program);
     if !is_there {
         missing(format_args!("{program} is not installed"));

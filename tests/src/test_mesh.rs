@@ -249,7 +249,7 @@ pub fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let started = std::time::Instant::now();
     while !is_so() {
         assert!(started.elapsed() < PATIENCE, "waited for {what} without success");
-        // A core that spins is the owner's load to every worker on this machine.
+        // A core that spins is missing to the processes that are awaited.
         std::thread::sleep(std::time::Duration::from_millis(2));
     }
 }

@@ -69,7 +69,11 @@ impl CoreMeter {
     /// Returns the number of a machine's slots whose cores were free since the last call.
     pub(super) fn measure(&mut self, slots: u32) -> u32 {
         let before = std::mem::replace(&mut self.0, Sample::take());
-        free_slots(slots, self.0.cores.len() as u32, self.0.load_since(&before))
+        let load = match proc::supplied_load() {
+            Some(cores) => Load { all: cores.into(), own: 0.0 },
+            None => self.0.load_since(&before),
+        };
+        free_slots(slots, self.0.cores.len() as u32, load)
     }
 }
 

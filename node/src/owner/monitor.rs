@@ -79,6 +79,15 @@ impl Monitor {
         let then = self.samples.front().copied();
         self.samples.push_back(now);
         let then = then?;
+        if let Some(cores) = proc::supplied_load() {
+            let others_permille = cores.saturating_mul(1000);
+            return Some(MachineLoad {
+                others_permille,
+                on_battery: false,
+                lacks_memory: false,
+                activity: None,
+            });
+        }
         let ticks = now.all.0.saturating_sub(then.all.0 + now.own.0.saturating_sub(then.own.0));
         let spent = Span::from(proc::duration_of(ticks));
         let passed = (now.at - then.at).into();

@@ -2,6 +2,7 @@
 //! engines. Time is virtual, so waiting takes no time.
 #![allow(missing_docs, clippy::unwrap_used)]
 
+mod chaos;
 mod faults;
 mod hostile;
 mod memo;

@@ -55,7 +55,7 @@ impl Checkouts {
         command.args(["-ec", line]).current_dir(self.path(name)).env_clear();
         let path =
             format!("{}:{}", binary().parent().unwrap().display(), std::env::var("PATH").unwrap());
-        command.env("PATH", path).env("MESH_HOME", user.home()).env("HOME", self.path("home"));
+        command.env("PATH", path).envs(user.variables()).env("HOME", self.path("home"));
         command
     }
 

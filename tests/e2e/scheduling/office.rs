@@ -31,10 +31,10 @@ fn on_core(core: &str) -> Command {
 }
 
 /// Admits a worker that has only this core.
-fn admit_on_core(members: &TestMesh, name: &str, core: &str) -> (MeshHome, NodeProcess) {
-    let (home, ticket) = (MeshHome::new(), members.home(0).ok(["invite", "--role", "worker"]));
+fn admit_on_core(members: &TestMesh, home: &MeshHome, name: &str, core: &str) -> NodeProcess {
+    let ticket = members.home(0).ok(["invite", "--role", "worker"]);
     let mut command = on_core(core);
-    command.arg(binary()).env("MESH_HOME", home.home());
+    command.arg(binary()).envs(home.variables());
     command.args([
         "join",
         "--no-mdns",
@@ -46,7 +46,7 @@ fn admit_on_core(members: &TestMesh, name: &str, core: &str) -> (MeshHome, NodeP
     ]);
     let mut node = NodeProcess::start(&mut command);
     node.wait_for_line("n0 connected");
-    (home, node)
+    node
 }
 
 fn start_remote(requester: &MeshHome, script: &str) -> Child {
@@ -56,28 +56,39 @@ fn start_remote(requester: &MeshHome, script: &str) -> Child {
     command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
 }
 
-#[test]
-fn a_step_leaves_a_worker_whose_owner_needs_the_core() {
+/// Checks that a step moves after `occupy` has made the only core of its worker busy.
+fn check_that_a_step_leaves<T>(home: &MeshHome, occupy: impl FnOnce(&str) -> T) {
     let Some(core) = one_of_several_cores() else { return };
     let mut members = TestMesh::on_loopback(2);
     members.home(1).ok(["pause"]);
-    let (_home, mut busy) = admit_on_core(&members, "busy", &core);
+    let mut busy = admit_on_core(&members, home, "busy", &core);
     let mut step = start_remote(members.home(0), "sleep 600");
     busy.wait_for_line("running for");
-    let mut owner = on_core(&core).args(["sh", "-c", "while :; do :; done"]).spawn().unwrap();
+    let owner = occupy(&core);
     members.home(1).ok(["resume"]);
     members.node(1).wait_for_line("running for");
-    // Polling would keep the second core busy, so that the other worker starves too.
     busy.wait_for_line("it was stopped before it ended");
     wait_until("the busy worker to return the step", || {
         descendants_named(busy.pid(), "sleep") == 0
     });
-    for child in [&mut step, &mut owner] {
-        child.kill().unwrap();
-        child.wait().unwrap();
-    }
+    step.kill().unwrap();
+    step.wait().unwrap();
+    drop(owner);
     let peers = status(members.home(0))["peers"].clone();
     assert!(peers.as_array().unwrap().iter().all(|peer| peer["failed"] == 0), "{peers}");
+}
+
+#[test]
+fn a_step_leaves_a_worker_whose_owner_needs_the_core() {
+    check_that_a_step_leaves(&MeshHome::new().with_real_load(), |core| {
+        NodeProcess::start(on_core(core).args(["sh", "-c", "while :; do :; done"]))
+    });
+}
+
+#[test]
+fn a_step_leaves_a_worker_whose_supplied_load_fills_the_core() {
+    let home = MeshHome::new().with_owner();
+    check_that_a_step_leaves(&home, |_| home.set_busy_cores(1));
 }
 
 /// A program that dies as on an older processor if the machine has one core.
@@ -103,7 +114,8 @@ fn check_beside_a_broken_worker(script: &str) {
 fn check_with_a_broken_worker(homes: Vec<MeshHome>, script: &str) {
     let Some(core) = one_of_several_cores() else { return };
     let members = TestMesh::of(homes, &[]);
-    let _broken = admit_on_core(&members, "old", &core);
+    let old = MeshHome::new();
+    let _broken = admit_on_core(&members, &old, "old", &core);
     let project = Project::made([("picky.c", PICKY)]);
     project.edit("cc -static -o picky picky.c");
     let mut command = project.command("sh");

@@ -69,7 +69,7 @@ fn idle_priority_is_the_default_unless_there_are_more_slots_than_cores() {
 
 #[test]
 fn guests_have_idle_priority_and_own_thunks_do_not() {
-    let members = requester_and_worker(MeshHome::new(), &IDLE);
+    let members = requester_and_worker(MeshHome::new().with_real_load(), &IDLE);
     // The niceness and the policy in proc_pid_stat(5), and the class of I/O.
     let script = "cut -d ' ' -f 19,41 /proc/self/stat; ionice";
     let priority = |member: usize, place: &[&str]| {
@@ -295,7 +295,7 @@ fn a_thunk_whose_inputs_exceed_the_cap_on_the_disk_is_refused() {
 
 /// Checks the shares of the ticks on one core, for a guest whose shells all spin.
 fn check_ticks(worker: MeshHome, script: &str, shells: usize) {
-    let members = requester_and_worker(worker, &IDLE);
+    let members = requester_and_worker(worker.with_real_load(), &IDLE);
     let mut guest = start_guest(members.home(0), &[], script);
     let guests = guests_of(members.home(0), shells);
     let mut owner = Command::new("setpriv");

@@ -6,6 +6,7 @@
 mod cores;
 mod fields;
 mod stat;
+mod supplied;
 
 use std::fmt::Display;
 use std::fs::File;
@@ -17,6 +18,7 @@ pub use cores::{CoreTicks, idle_time};
 pub use fields::{MemoryInfo, SignalSet, Status};
 use rustix::fs::{Mode, OFlags};
 pub use stat::Stat;
+pub use supplied::supplied_load;
 
 /// Returns the text of `/proc/PROCESS/FILE`; `None` if the process has ended.
 pub(crate) fn read(process: impl Display, file: &str) -> Option<String> {

@@ -1,7 +1,6 @@
 //! Suites on simulated cores. The name of a test is its duration in ms.
 
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
 
 use super::*;
 
@@ -92,7 +91,6 @@ fn a_large_file_makes_a_long_start() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
     fn each_test_runs_once_and_with_those_that_it_is_tied_to(
