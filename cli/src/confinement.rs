@@ -1,7 +1,7 @@
 //! Work in places that forbid Unix sockets or the home of mesh, such as the sandboxes of coding agents.
 //!
 //! The decision precedes all work, so no command runs twice. A *plain* command runs on this machine, unwatched and
-//! without the cache. Work that asks for a sandbox or for other machines never runs plainly.
+//! without the cache. Work that asks for a sandbox never runs plainly.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -49,12 +49,12 @@ impl Confinement {
     }
 
     /// Returns the error for work that cannot run plainly.
-    fn refusal(&self, purpose: &str) -> CliError {
+    fn refusal(&self) -> CliError {
         let code = if self.files.is_some() { exit::IO } else { exit::UNAVAILABLE };
-        CliError::new(code, format_args!("cannot run {purpose}: {self}"))
+        CliError::new(code, format_args!("cannot run in a sandbox: {self}"))
     }
 
-    /// Prepares this process for plain work, unless its settings ask for other machines. Returns its temporary home.
+    /// Prepares this process for plain work. Returns its temporary home.
     pub(crate) fn go_plain(&self, flags: BuildFlags) -> Result<Option<TempDir>, CliError> {
         let create =
             |parent| tempfile::Builder::new().prefix("mesh-plain-").tempdir_in(parent).ok();
@@ -67,9 +67,6 @@ impl Confinement {
 
     fn announce(&self, flags: BuildFlags, loss: &str) -> Result<(), CliError> {
         let settings = BuildSettings::of(&Config::of_project()?, flags);
-        if flags.slots == Some(0) || settings.slots.value == 0 && !settings.local.value {
-            return Err(self.refusal("on other machines"));
-        }
         if !settings.quiet.value {
             stderr::write_line(format_args!("mesh: running {loss}; to use them, {self}"));
         }
@@ -111,7 +108,7 @@ pub(crate) fn adapt(command: &mut Command, start: &Path) -> Result<Option<TempDi
     if matches!(command, Command::Force(_))
         || matches!(command, Command::Run(it) if it.is_planned())
     {
-        return Err(confinement.refusal("in a sandbox"));
+        return Err(confinement.refusal());
     }
     let place = confinement.go_plain(flags)?;
     if let Some((program, arguments)) = sole_task(command) {

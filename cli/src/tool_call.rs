@@ -70,13 +70,7 @@ pub(crate) fn run_if_asked() -> Option<u8> {
     let is_part =
         [SOCKET_VARIABLE, GCC_VARIABLE].iter().any(|name| std::env::var_os(name).is_some());
     let path = path_without_links(&tool);
-    let service = match if is_off || is_part { Ok(None) } else { permitted_service(&tool) } {
-        Ok(service) => service,
-        Err(error) => {
-            error.print();
-            return Some(error.code());
-        }
-    };
+    let service = if is_off || is_part { None } else { permitted_service(&tool) };
     let mut command = match service {
         Some((program, socket)) => {
             let mut command = Command::new(program);
@@ -140,20 +134,18 @@ fn real_tool(tool: &OsStr, path: &OsStr) -> Option<PathBuf> {
 }
 
 /// Returns the [`service`], or `None` if the tool runs plainly.
-fn permitted_service(tool: &OsStr) -> Result<Option<(PathBuf, PathBuf)>, CliError> {
+fn permitted_service(tool: &OsStr) -> Option<(PathBuf, PathBuf)> {
     let Some(confinement) = Confinement::find(Sockets::Server) else {
-        return Ok(service(tool).ok());
+        return service(tool).ok();
     };
     // Scripts parse the answers to questions, configure takes text in its file for a failure, and Cargo repeats it in
     // later builds.
     let is_shown = std::env::args_os().any(|word| word == "-c" || word == "-o")
         && !Path::new("/proc/self/fd/2").is_file();
     let flags = BuildFlags { quiet: (!is_shown).then_some(true), ..BuildFlags::default() };
-    match confinement.go_plain(flags) {
-        // Invalid settings stop no single call.
-        Err(error) if error.code() != exit::DATA => Err(error),
-        _ => Ok(None),
-    }
+    // Invalid settings stop no single call.
+    let _ = confinement.go_plain(flags);
+    None
 }
 
 /// Returns the interposer and the socket of the service for the project of the working directory. Starts the

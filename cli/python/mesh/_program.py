@@ -61,8 +61,6 @@ def _usable(directory: str) -> str:
         if error.errno not in (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOENT, errno.ENOTDIR):
             return directory
     advice = f"allow writing to {directory}"
-    if os.environ.get("MESH_REMOTE_ONLY"):
-        raise Error(f"cannot run on other machines: {advice}")
     print(f"mesh: running without the cache and other machines; to use them, {advice}", file=sys.stderr)
     _substitutes[os.getpid(), directory] = tempfile.mkdtemp(prefix="mesh-plain-")
     return _substitutes[os.getpid(), directory]

@@ -103,7 +103,7 @@ def test_calls_run_without_a_home_unless_they_must_run_elsewhere(tmp_path):
     done = run()
     assert (done.stdout, done.stderr.count("allow writing to /proc/none")) == ("1 2\n", 1), done.stderr
     assert not list(tmp_path.iterdir())
-    assert "cannot run on other machines" in run(MESH_REMOTE_ONLY="1").stderr
+    assert run(MESH_REMOTE_ONLY="1").stdout == "1 2\n"
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root has the container engine")

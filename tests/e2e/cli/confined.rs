@@ -108,22 +108,33 @@ fn the_cache_of_commands_needs_no_connection() {
 }
 
 #[test]
-fn work_for_a_sandbox_or_for_other_machines_never_runs_plainly() {
+fn work_for_a_sandbox_never_runs_plainly() {
     let (project, mesh) = (project(), MeshHome::new());
     for (prefix, code) in [("./forbid socketpair", 69), ("MESH_HOME=/proc/none", 74)] {
-        for (variable, words) in [
-            ("", "run --isolation sandbox -- sh once"),
-            ("", "run -i once -o ran -- sh once"),
-            ("", "run --remote-only -- sh once"),
-            ("", "build --slots 0 -- sh once"),
-            ("", "xargs --remote-only sh ::: once"),
-            ("", "test --remote-only lines suite"),
-            ("MESH_REMOTE_ONLY=1", "make"),
-            ("MESH_REMOTE_ONLY=1", "cc -c a.c"),
-        ] {
-            let (done, runs) = run(&project, &mesh, &format!("{variable} {prefix}"), words);
+        for words in ["run --isolation sandbox -- sh once", "run -i once -o ran -- sh once"] {
+            let (done, runs) = run(&project, &mesh, prefix, words);
             let found = (done.code, runs, done.stderr.contains(": allow "));
             assert_eq!(found, (Some(code), 0, true), "{prefix} mesh {words}: {done:#?}");
+        }
+    }
+}
+
+/// As it does while no node runs.
+#[test]
+fn work_for_other_machines_runs_here() {
+    let (project, mesh) = (project(), MeshHome::new());
+    for prefix in ["./forbid socketpair", "MESH_HOME=/proc/none"] {
+        for words in [
+            "run --remote-only -- sh once",
+            "build --slots 0 -- sh once",
+            "xargs --remote-only sh ::: once",
+            "test --remote-only lines suite",
+        ] {
+            let (done, runs) = run(&project, &mesh, prefix, words);
+            assert!(
+                runs == 1 && done.stderr.contains(", allow "),
+                "{prefix} mesh {words}: {done:#?}"
+            );
         }
     }
 }
