@@ -1,4 +1,4 @@
-# Builds the packages of a tag, and attaches them to a draft of its release.
+# Builds and tests the packages of a tag, and attaches them to a draft of its release.
 name: release
 on:
   push:
@@ -21,7 +21,10 @@ jobs:
       - run: |
           git config --global --add safe.directory "$PWD"
           grep -x "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+          sysctl --ignore kernel.apparmor_restrict_unprivileged_userns=0
+          tests/run
           tests/packaging/package
+          tests/packaging/package --try
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}
