@@ -103,3 +103,31 @@ fn each_skipped_test_is_counted_and_ci_refuses_unexpected_ones() {
     assert_eq!(refused.code, Some(1));
     assert!(refused.stderr.ends_with(":\na::two: no java\n"), "{refused:?}");
 }
+
+#[test]
+fn each_test_gets_the_first_tier_that_matches_and_no_pattern_is_dead() {
+    let tests = "a::one\tnode\na::two\tnode\na::one\tnode/watch\n";
+    let list = "# Why.\nload node/a::o\ntools\n  node/a\nbasic *\n";
+    assert_eq!(
+        script("select-tiers", list, tests, false).ok(),
+        "load\ta::one\tnode\ntools\ta::two\tnode\nbasic\ta::one\tnode/watch"
+    );
+    for (list, why) in [
+        ("tools node/a", "node/watch/a::one has no tier"),
+        ("basic *\ntools node/a", "node/a decides no test"),
+    ] {
+        let refused = script("select-tiers", list, tests, false);
+        assert!(refused.code == Some(1) && refused.stderr.contains(why), "{list}: {refused:?}");
+    }
+}
+
+#[test]
+fn each_failure_fails_the_basic_tier_and_is_named() {
+    let passed = script("run-each", "", "one\t.\ttrue\ntwo\t.\ttrue\n", false).ok();
+    assert!(passed.starts_with("2 of 2 tests passed"), "{passed}");
+    for program in ["false", "/missing"] {
+        let failed = script("run-each", "", &format!("one\t.\t{program}\ntwo\t.\ttrue\n"), false);
+        assert_eq!(failed.code, Some(100));
+        assert!(failed.stdout.starts_with("failed: ./one\n1 of 2 tests passed"), "{failed:?}");
+    }
+}
