@@ -43,7 +43,7 @@ pub(crate) const SERVE: &str = "serve-calls";
 const SOCKET_PATH_BYTES: usize = 108;
 
 /// Time without calls after which a service ends.
-const IDLE: Duration = Duration::from_secs(60);
+pub(crate) const IDLE: Duration = Duration::from_secs(60);
 
 /// Maximum time for a service to start. The tool runs without mesh if it takes longer.
 const STARTS_WITHIN: Duration = Duration::from_secs(10);

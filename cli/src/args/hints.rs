@@ -42,7 +42,9 @@ pub(crate) fn for_refused(line: &[OsString], error: &mut Error) -> Option<String
         _ if command.has_subcommands() => {
             let is_task = depth > 0
                 || words.contains(&":::")
-                || words.first().is_some_and(|it| for_task(&[it]).is_some());
+                || words
+                    .first()
+                    .is_some_and(|it| !it.starts_with('-') && for_task(&[it]).is_some());
             spelling::for_misplaced(line)
                 .or_else(|| spelling::for_program(line).filter(|_| !is_task))
                 .or_else(|| for_task(words))

@@ -6,6 +6,8 @@ use super::{counted, print_line, size};
 use crate::args::GcArgs;
 use crate::config::{self, Config, home};
 use crate::error::CliError;
+use crate::tool_call;
+use crate::ui::stderr;
 
 pub(crate) fn run(args: &GcArgs) -> Result<(), CliError> {
     let quota = if args.clear { Some(0) } else { args.quota };
@@ -53,5 +55,13 @@ pub(crate) fn run(args: &GcArgs) -> Result<(), CliError> {
         report.kept,
         size(report.kept_bytes),
         size(report.held_bytes),
-    ))
+    ))?;
+    if report.excess_bytes > 0 {
+        stderr::write_line(format_args!(
+            "hint: objects are in use while a command runs, and for {} s after a call such as `mesh cc`; \
+             repeat this afterwards. `mesh store stats` counts the pinned ones",
+            tool_call::IDLE.as_secs()
+        ));
+    }
+    Ok(())
 }

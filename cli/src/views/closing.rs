@@ -78,6 +78,10 @@ impl<'a> Closing<'a> {
 
     fn headline(&self) -> String {
         match (self.summary.unit, self.counts().failed) {
+            // mesh does not learn the status of a recipe, or of a tool that runs plainly.
+            (Unit::Thunks, 0) if !self.has_succeeded => {
+                format!("{}; the build did not succeed", self.places())
+            }
             (_, 0) => self.places(),
             (Unit::Thunks, failed) => format!("{}, {failed} failed", self.places()),
             (_, failed) => format!("{}; {failed} of them failed", self.places()),

@@ -124,7 +124,7 @@ fn a_misplaced_program_or_option_gets_the_right_spelling() {
         ),
         ("make --quiet --trace missing", None),
         ("test --nonsense", None),
-        ("no-such-program", None),
+        ("no-such-program", Some("mesh --help")),
     ] {
         let ended = typed(&mesh, &project, line);
         let hint =

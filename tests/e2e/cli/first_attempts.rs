@@ -132,3 +132,23 @@ fn unknown_options_of_a_test_go_to_cargo() {
     }
     assert_eq!(test("lines list --junt x").code, Some(64));
 }
+
+#[test]
+fn the_tests_of_a_makefile_get_their_command() {
+    let (mesh, project) = (MeshHome::new(), tempfile::tempdir().unwrap());
+    fs::write(project.path().join("Makefile"), "test:\n\ttrue\n").unwrap();
+    for guess in ["test", "test make test", "test -- make test", "test Makefile"] {
+        let refused =
+            finished(mesh.command(guess.split(' ')).current_dir(&project).output().unwrap());
+        assert!(refused.stderr.contains("`mesh make test`"), "{guess}: {refused:?}");
+    }
+}
+
+#[test]
+fn a_cache_that_stays_full_says_why() {
+    let mesh = MeshHome::new();
+    assert_eq!(mesh.run(["gc", "--clear"]).stderr, "");
+    mesh.run_with(["put", "--pin", "-"], b"kept").ok();
+    let cleared = mesh.run(["gc", "--clear"]);
+    assert!(cleared.stderr.contains("counts the pinned ones"), "{cleared:?}");
+}

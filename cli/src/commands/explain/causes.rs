@@ -64,6 +64,9 @@ pub(crate) fn of_step(timeline: &Timeline, number: usize) -> Option<Vec<String>>
     (number < timeline.steps.len()).then(|| Explainer::new(timeline).reasons(number))
 }
 
+const UNCHANGED: &str =
+    "nothing has changed: --no-cache was given, or the cache no longer had its result";
+
 struct Explainer<'a> {
     timeline: &'a Timeline,
     /// Open only for one request, because an open store protects objects from garbage collection.
@@ -82,11 +85,9 @@ impl<'a> Explainer<'a> {
             match (self.timeline.causes.get(&number), &self.timeline.steps[number].uncacheable) {
                 (_, Some(reason)) => return vec![format!("not cacheable: {reason}")],
                 (None, None) => "no cached result had the same command and inputs",
-                (Some(cause), _) if cause.thunk == cause.previous => {
-                    "the cache no longer had its result"
-                }
+                (Some(cause), _) if cause.thunk == cause.previous => UNCHANGED,
                 (Some(cause), _) => match self.compare(cause.previous, cause.thunk) {
-                    Some(lines) if lines.is_empty() => "the cache no longer had its result",
+                    Some(lines) if lines.is_empty() => UNCHANGED,
                     Some(lines) => {
                         return lines
                             .iter()

@@ -120,7 +120,7 @@ fn explain_step(
         Some(nearest) => nearest.print(what, file)?,
         None if origin.is_repeated => {
             print_line(format_args!(
-                "{what} again with the same inputs: the cache had no result for them."
+                "{what} again with the same inputs: --no-cache was given, or the cache had no result for them."
             ))?;
         }
         None if origin.reused => {
@@ -364,7 +364,7 @@ fn explain_local(
         (None, None) => {
             let text = format!("no build on this machine has made or compiled {}", file.display());
             Err(CliError::new(exit::NOT_FOUND, text)
-                .hint("name a source or an output; `mesh explain` alone explains the last build"))
+                .hint("name a source or an output with its directory; `mesh explain` alone explains the last build"))
         }
     }
 }

@@ -47,6 +47,7 @@ fn the_counts_of_each_command_add_up() {
         ("make", "3 steps: 2 cached, 1 here"),
         ("build -- gcc -c bad.c", "1 step: 0 cached, 0 here, 1 failed"),
         ("make unlinked", "2 steps: 0 cached, 1 here, 1 failed"),
+        ("build -- gcc -c clock.c -Dchar=1", "1 step: 0 cached, 1 here; the build did not succeed"),
         ("xargs cat ::: a.c none", "2 commands: 0 cached, 2 here; 1 of them failed"),
         ("test lines checks", "2 tests: 0 cached, 2 here; 1 passed, 1 failed"),
         ("run -- cat bad.c", "1 command: ran here"),
@@ -73,7 +74,11 @@ fn other_machines_are_counted_and_the_origin_of_a_cached_result_is_named() {
 #[test]
 fn the_probes_of_cargo_are_not_listed() {
     if skip::has_program("rustc") {
-        let project = Project::made([("probe", "rustc - --crate-name ___ --print=file-names\n")]);
+        let mut project =
+            Project::made([("probe", "rustc - --crate-name ___ --print=file-names < /dev/null\n")]);
+        for (name, value) in crate::equivalence::trials::crates::variables() {
+            project.set(name, value);
+        }
         assert_eq!(
             shown(&project, &MeshHome::new(), "build -- sh probe"),
             ["0 steps: 0 cached, 0 here"]

@@ -349,6 +349,11 @@ fn build_directory(is_named: bool) -> Result<Option<PathBuf>, BuildError> {
     }
 }
 
+/// Advice for a path that is no suite.
+const SUITES: &str = "`mesh test` takes a suite, not a command, and --filter TEXT selects tests
+without arguments it finds the suite; or name its kind: mesh test ctest|gtest|libtest|pytest PATH
+for other tests: `mesh make test`, `mesh run -- COMMAND`, or `mesh test lines FILE` with one command in each line";
+
 /// Recognises a suite without running it: a program that is none may do anything.
 fn kind_of(path: &Path) -> Result<Named, BuildError> {
     let text = path.to_string_lossy();
@@ -367,9 +372,7 @@ fn kind_of(path: &Path) -> Result<Named, BuildError> {
     } else if matches!(path.try_exists(), Ok(false)) {
         let error =
             BuildError::new(ErrorKind::NotFound, format!("{text}: No such file or directory"));
-        return Err(
-            error.hint("`mesh test` alone finds the suite, and --filter TEXT selects tests")
-        );
+        return Err(error.hint(SUITES));
     } else {
         let program = std::fs::read(path).map_err(BuildError::io(path))?;
         let marks = [
@@ -387,7 +390,7 @@ fn kind_of(path: &Path) -> Result<Named, BuildError> {
     };
     kind.ok_or_else(|| {
         BuildError::new(ErrorKind::Usage, format!("cannot recognise a test suite in {text}"))
-            .hint("name its kind and its path: mesh test ctest|gtest|libtest|pytest|lines PATH")
+            .hint(SUITES)
     })
 }
 
