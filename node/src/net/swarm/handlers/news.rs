@@ -57,6 +57,11 @@ impl SwarmLoop {
     pub(super) fn on_gossip(&mut self, event: gossipsub::Event) {
         match self.gossip.on_event(&mut self.net, event) {
             Some(Heard::Card(peer)) => {
+                // After a crash, the address of a neighbour may be the only way back. Its roster would save it, but
+                // has no news if gossip was faster.
+                if self.net.is_connected(peer) {
+                    self.directory.membership.save_in_background();
+                }
                 self.on_news_of(&[peer], self.net.now() + ANNOUNCED_PATIENCE)
             }
             Some(Heard::Revocation(revocation)) => {
