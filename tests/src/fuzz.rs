@@ -78,9 +78,9 @@ struct Witness {
 
 impl Witness {
     fn new(name: &str) -> Self {
-        let path = std::env::temp_dir().join(format!("mesh-fuzz-{name}-{}", std::process::id()));
+        let made = tempfile::NamedTempFile::with_prefix(format!("mesh-fuzz-{name}-"));
+        let (file, path) = made.expect("a temporary file can be made").keep().expect("it stays");
         eprintln!("the current input is in {}", path.display());
-        let file = File::create(&path).expect("a temporary file can be made");
         Self { path, file }
     }
 
