@@ -517,7 +517,7 @@ pub(crate) struct JsonArgs {
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct DoctorArgs {
-    /// Also list the checks that have passed
+    /// Also list the checks that have passed, as for a pipe or a file
     #[arg(short, long)]
     pub(crate) verbose: bool,
     /// Print one line of JSON for each check

@@ -20,6 +20,7 @@ use crate::config::{BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::stderr;
+use crate::views::closing;
 
 /// Use that work makes of sockets with a path.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -111,6 +112,11 @@ pub(crate) fn adapt(command: &mut Command, start: &Path) -> Result<Option<TempDi
         return Err(confinement.refusal());
     }
     let place = confinement.go_plain(flags)?;
+    // Scripts read the closing line of a build. Without sockets, mesh could not forward signals while it waits.
+    if sockets == Sockets::Server && !confinement.lacks_sockets && !closing::is_for_people() {
+        keep_here(command, false);
+        return Ok(place);
+    }
     if let Some((program, arguments)) = sole_task(command) {
         drop(place);
         let error = std::process::Command::new(&program).args(arguments).exec();

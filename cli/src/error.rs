@@ -7,6 +7,7 @@ use std::path::Path;
 use mesh_node::control::{AskError, ServeError};
 use mesh_node::net::identity::IdentityError;
 use mesh_node::net::membership::MembershipError;
+use mesh_node::net::swarm::StartError;
 use mesh_node::node::NodeError;
 use mesh_node::submissions::SubmissionError;
 use mesh_protocol::name::NameError;
@@ -239,6 +240,8 @@ impl From<ServeError> for CliError {
             ServeError::Unreachable(_) => plain(exit::UNAVAILABLE).hint("that node must be running; `mesh invite --address` writes another address into a ticket"),
             ServeError::Unsaved(unsaved) if unsaved.is_full => Self::full(&error),
             ServeError::Unsaved(_) => plain(exit::IO),
+            ServeError::Start(NodeError::Network(StartError::Address { .. })) => plain(exit::UNAVAILABLE)
+                .hint("write an IP address and a port, such as 0.0.0.0:6374 or [::]:6374"),
             ServeError::Start(NodeError::Network(_)) => {
                 plain(exit::UNAVAILABLE).hint("use another port: --listen 0.0.0.0:PORT; the address must be one of this machine")
             }

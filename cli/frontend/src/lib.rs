@@ -31,6 +31,7 @@ pub mod own_paths;
 mod path_binding;
 mod plan;
 mod reason;
+mod released;
 mod scan;
 mod tool;
 mod toolchain;
@@ -49,6 +50,7 @@ pub use plan::{
 };
 use reason::FrontendError;
 pub use reason::LocalReason;
+pub use released::Preprocessing;
 pub use tool::{Tool, first_by_name, is_executable, plain_path, tool_names_in, tools_in};
 pub use toolchain::closure::likely_libraries;
 pub use toolchain::elf::{libraries_of, loaded_length, loader_of, uses_origin};

@@ -69,7 +69,7 @@ pub(crate) struct JoinArgs {
     /// on a machine that is no member, it uses the cache of the user instead, and serves the user's builds.
     #[arg(long)]
     pub(crate) ephemeral: bool,
-    /// End after this time without work, such as 90s or 1h30m; or never
+    /// End after this time without work, such as 90s or 1h30m; or never. A time holds for this start only
     #[arg(long, value_name = "TIME", value_parser = parse_idle_exit)]
     pub(crate) idle_exit: Option<IdleExit>,
     /// Hand back all work and end within this time

@@ -66,11 +66,10 @@ pub(crate) fn multiaddress(text: &str) -> String {
     }
 }
 
-/// Parses an address to listen on. The node checks multiaddresses when it starts.
-pub(super) fn parse_listen(text: &str) -> Result<String, &'static str> {
-    Some(multiaddress(text))
-        .filter(|address| text.starts_with('/') || address.starts_with("/ip"))
-        .ok_or("write an IP address and a port, such as 0.0.0.0:6374 or [::]:6374")
+/// Parses an address to listen on. The node checks it when it starts, so that all unusable ones have one exit code.
+pub(super) fn parse_listen(text: &str) -> Result<String, std::convert::Infallible> {
+    let address = multiaddress(text);
+    Ok(if address.starts_with("/ip") { address } else { text.to_owned() })
 }
 
 /// Forms of an address at which others reach a node.

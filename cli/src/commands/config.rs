@@ -121,6 +121,9 @@ fn rows(config: Config, command: Option<Command>) -> Result<Vec<Row>, CliError> 
     let config = &config.with_choices(&join)?;
     let settings = JoinSettings::of(config, &join);
     settings.check_hours()?;
+    if let Some(warning) = settings.warning_of_hours() {
+        stderr::write_line(format_args!("mesh: {warning}"));
+    }
     logging::parse(&settings.machine.log)?;
     let rows = [settings.machine.rows(), settings.rows()].concat();
     let build = BuildSettings::of(config, build);

@@ -48,6 +48,9 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     if !args.detached {
         let store = config::store(&config, None).rows();
         config::warn_of_tiny_sizes(settings.rows().iter().chain(&store));
+        if let Some(warning) = settings.warning_of_hours() {
+            stderr::write_line(format_args!("mesh: {warning}"));
+        }
     }
     if let Some(ticket) = ticket.as_ref().filter(|_| !args.ephemeral && !args.detached)
         && redeem_in_running_node(ticket, args.name.clone())?
@@ -176,6 +179,11 @@ fn may_borrow_home(ticket: Option<&Ticket>) -> bool {
 fn print_choices(args: &JoinArgs, settings: &JoinSettings) {
     if let Some(remembered) = settings.remembered() {
         stderr::write_line(format_args!("mesh: remembered (--forget drops them): {remembered}"));
+    }
+    if args.idle_exit_of_one_start().is_some() {
+        stderr::write_line(
+            "mesh: --idle-exit holds for this start only; the setting join.idle-exit lasts",
+        );
     }
     if args.max_lifetime.is_some() {
         stderr::write_line("mesh: --max-lifetime holds for this start only");

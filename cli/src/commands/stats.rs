@@ -5,6 +5,7 @@ use super::print_line;
 use crate::args::{JoinArgs, StatsArgs};
 use crate::config::{Config, JoinSettings, home};
 use crate::error::CliError;
+use crate::ui::Reader;
 use crate::views::statistics::{Statistics, StoreSize, update};
 
 pub(crate) fn run(args: &StatsArgs) -> Result<(), CliError> {
@@ -28,5 +29,9 @@ pub(crate) fn run(args: &StatsArgs) -> Result<(), CliError> {
         json["credit"]["saved_ms"] = statistics.saved_ms.into();
         return print_line(json);
     }
-    statistics.lines(store).into_iter().chain(credit.lines()).try_for_each(print_line)
+    statistics
+        .lines(store, Reader::of_stdout())
+        .into_iter()
+        .chain(credit.lines())
+        .try_for_each(print_line)
 }

@@ -48,6 +48,8 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
         store.find_only_recent();
     }
     let xargs = Xargs::new(options_of(args, is_resumed)?)?;
+    let doubts = xargs.doubts().filter(|_| !args.quiet && !is_resumed);
+    super::pool::note_all(doubts.map(|it| format!("warning: {}", escaped(it))));
     let warnings = xargs.warnings();
     let warn = || {
         let shown = warnings().into_iter().filter(|_| !args.quiet);

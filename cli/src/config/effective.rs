@@ -66,6 +66,12 @@ impl JoinSettings {
         Err(CliError::new(exit::DATA, message).hint("`mesh join --hours HOURS` replaces them"))
     }
 
+    /// Returns the warning about hours that are used although they have several meanings.
+    pub(crate) fn warning_of_hours(&self) -> Option<String> {
+        let Setting { value, origin } = &self.hours;
+        Some(format!("warning: join.hours ({origin}) is {}", value.warning()?))
+    }
+
     /// Returns the options for the node.
     pub(crate) fn node(&self) -> NodeOptions {
         let network = SwarmConfig {

@@ -16,7 +16,7 @@ use super::section::Keys;
 use super::setting::{Origin, Row};
 use super::table::{JoinSettings, MachineKeys};
 use super::{home, syntax};
-use crate::args::JoinArgs;
+use crate::args::{IdleExit, JoinArgs};
 use crate::error::CliError;
 use crate::exit;
 
@@ -34,6 +34,13 @@ const ALL: &str = "all";
 
 /// Values by their keys.
 pub(super) type Values = BTreeMap<&'static str, Value>;
+
+impl JoinArgs {
+    /// Returns `--idle-exit` if it has a time. That is not remembered, because it would end a later service.
+    pub(crate) fn idle_exit_of_one_start(&self) -> Option<IdleExit> {
+        self.idle_exit.filter(|it| *it != IdleExit::Never)
+    }
+}
 
 impl JoinSettings {
     /// Returns the settings that have a flag. The name is missing, because the certificate has it.
@@ -127,6 +134,10 @@ impl Config {
         let flags = settings.choices().filter(|row| row.origin == Origin::Flag);
         let mut chosen = self.remembered.clone();
         chosen.extend(flags.map(|row| (row.key, row.value)));
+        if settings.idle_exit.origin == Origin::Flag && settings.idle_exit.value != IdleExit::Never
+        {
+            chosen.remove("join.idle-exit");
+        }
         let mut text = "# Flags that `mesh join` remembers.\n".to_owned();
         for (key, value) in &chosen {
             let mark = if LATER_KEYS.contains(key) { LATER } else { "" };

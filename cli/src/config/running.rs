@@ -103,7 +103,7 @@ impl InUse {
 pub(crate) struct Follower {
     home: PathBuf,
     listener: UnixListener,
-    /// Flags of this start that override a variable, which their remembered values do not.
+    /// Flags of this start that are not remembered, or that override a variable, which their remembered values do not.
     flags: JoinArgs,
     in_use: InUse,
     /// Settings that wait for a restart, as last reported.
@@ -118,7 +118,8 @@ impl Follower {
         let _ = fs::remove_file(&socket);
         let listener = UnixListener::bind(&socket).map_err(CliError::io(&socket))?;
         let engine = args.engine.filter(|_| is_set(ENGINE_VARIABLE));
-        let mut flags = JoinArgs { engine, ..JoinArgs::default() };
+        let mut flags =
+            JoinArgs { engine, idle_exit: args.idle_exit_of_one_start(), ..JoinArgs::default() };
         flags.owner.guest_priority = args.owner.guest_priority.filter(|_| is_set(PRIORITY));
         let mut in_use = InUse::default();
         in_use.record(rows);
@@ -172,6 +173,11 @@ impl Follower {
             let (options, quota_bytes) = (settings.node(), store(&config, None).quota_bytes.value);
             let set = node.set_limits(&options, quota_bytes).await;
             set.map_err(|error| CliError::new(exit::UNAVAILABLE, error))?;
+            if limits.iter().any(|row| row.key == "join.hours")
+                && let Some(warning) = settings.warning_of_hours()
+            {
+                report(&warning);
+            }
             self.in_use.record(limits);
             report(&format!("the node now uses {text}"));
         }

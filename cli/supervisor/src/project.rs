@@ -29,10 +29,10 @@ pub(crate) fn relocation_of(
 
 /// Returns the reason why a call has to run at the path of its project.
 pub(crate) fn path_dependence(has_relocation: bool, planned: &PlannedThunk) -> Option<String> {
-    match &planned.path_dependence {
+    match planned.path_dependence {
         _ if !has_relocation => Some("unusual characters in the path".to_owned()),
         PathDependence::No | PathDependence::DebugInformation => None,
-        PathDependence::Yes(reason) => Some(reason.clone()),
+        PathDependence::Yes(ref reason) => Some(reason.clone()),
     }
 }
 

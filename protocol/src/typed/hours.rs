@@ -4,6 +4,7 @@
 //! semicolons, either the days or the times come first in all groups. A time that passes midnight ends on the next day.
 //!
 //! Text that people write with different meanings is refused, because a wrong guess lends a machine while its owner works.
+//! If release 0.2.0 accepts such a text, nodes rely on it: it is read literally, with a warning.
 
 use std::fmt;
 use std::str::FromStr;
@@ -60,15 +61,21 @@ pub struct Hours {
     /// Start of each part in minutes since the beginning of Monday, and its length.
     parts: Vec<(u32, u32)>,
     doubt: Option<String>,
+    warning: Option<String>,
 }
 
 impl Hours {
     /// Returns the whole week.
     pub fn always() -> Self {
-        Self { text: "always".to_owned(), parts: vec![(0, WEEK_MINUTES)], doubt: None }
+        Self {
+            text: "always".to_owned(),
+            parts: vec![(0, WEEK_MINUTES)],
+            doubt: None,
+            warning: None,
+        }
     }
 
-    /// Parses like [`FromStr`], but also accepts text with several meanings, so that a file of settings that has it still
+    /// Parses like [`FromStr`], but also accepts all text with several meanings, so that a file of settings that has it still
     /// opens. Such hours have a [doubt](Self::doubt), and must not be used.
     pub fn parse_stored(text: &str) -> Result<Self, UnitError> {
         if text.len() > TEXT_BYTES {
@@ -82,20 +89,29 @@ impl Hours {
             REWORDINGS.iter().fold(typed.clone(), |text, (from, to)| text.replace(from, to));
         let (mut groups, mut doubt) = (Vec::new(), None);
         for section in plain.split(';') {
-            groups.extend(parse_section(section, &mut doubt)?);
+            let has_times_first = is_time(section.trim_start_matches([' ', ',']));
+            groups.extend(parse_section(section, has_times_first, &mut doubt)?);
         }
         let parts = Vec::from_iter(groups.iter().flat_map(Group::parts));
         if parts.is_empty() {
             return Err(UnitError::Form(FORM));
         }
-        let doubt = doubt.or_else(|| groups.iter().find_map(Group::doubt));
+        let mut doubt = doubt.or_else(|| groups.iter().find_map(Group::doubt));
         let is_kept = doubt.is_some() || plain == typed && groups.iter().all(|it| !it.is_reworded);
-        let text =
-            if is_kept { typed } else { Vec::from_iter(groups.iter().map(Group::text)).join("; ") };
+        let reading = Vec::from_iter(groups.iter().map(Group::text)).join("; ");
+        let is_released = plain == typed && !typed.contains("am") && !typed.contains("pm");
+        let warning =
+            doubt.take_if(|_| is_released).map(|it| format!("read as \"{reading}\", but {it}"));
+        let text = if is_kept { typed } else { reading };
         if text.len() > TEXT_BYTES {
             return Err(UnitError::Form(FORM));
         }
-        Ok(Self { text, parts, doubt })
+        Ok(Self { text, parts, doubt, warning })
+    }
+
+    /// Returns the meaning that was chosen for a text with several, and the way to write each.
+    pub fn warning(&self) -> Option<&str> {
+        self.warning.as_deref()
     }
 
     /// Returns the reason why the text has several meanings, with the way to write each.
@@ -205,10 +221,16 @@ fn clock(minute: u32) -> String {
     format!("{:02}:{:02}", minute / 60, minute % 60)
 }
 
+fn is_time(word: &str) -> bool {
+    word.starts_with(|first: char| first.is_ascii_digit())
+}
+
 /// Parses the text between two semicolons.
-fn parse_section(section: &str, doubt: &mut Option<String>) -> Result<Vec<Group>, UnitError> {
-    let is_time = |word: &str| word.starts_with(|first: char| first.is_ascii_digit());
-    let has_times_first = is_time(section.trim_start_matches([' ', ',']));
+fn parse_section(
+    section: &str,
+    has_times_first: bool,
+    doubt: &mut Option<String>,
+) -> Result<Vec<Group>, UnitError> {
     let (mut groups, mut group) = (Vec::new(), Group::default());
     let words = section.split(',').flat_map(|item| item.split_whitespace().enumerate());
     for (place, word) in words {
@@ -225,6 +247,7 @@ fn parse_section(section: &str, doubt: &mut Option<String>) -> Result<Vec<Group>
             // As in "22-7, sat-sun": the days may be whole.
             if place == 0 && has_times_first && group.days.is_empty() {
                 doubt.get_or_insert_with(|| SEPARATE.to_owned());
+                return parse_section(section, false, doubt);
             }
             group.days.push(parse_days(word, doubt).ok_or(UnitError::Form(FORM))?);
             group.is_reworded |= has_times_first;
@@ -233,6 +256,7 @@ fn parse_section(section: &str, doubt: &mut Option<String>) -> Result<Vec<Group>
     // As in "18-8 mon-fri 10-16".
     if has_times_first && !groups.is_empty() && group.days.is_empty() {
         doubt.get_or_insert_with(|| SEPARATE.to_owned());
+        return parse_section(section, false, doubt);
     }
     groups.extend((!group.days.is_empty() || !group.times.is_empty()).then_some(group));
     Ok(groups)
@@ -355,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn text_with_several_meanings_is_refused_and_still_opens_in_a_file() {
+    fn text_with_several_meanings_has_a_warning_or_with_newer_words_only_opens_in_a_file() {
         for (text, advice) in [
             ("mon-fri 9-5", "09:00-17:00 or 21:00-05:00"),
             ("10:00-6:00", "10:00-18:00 or 22:00-06:00"),
@@ -370,9 +394,44 @@ mod tests {
             ("1-5 18-8", "overlap"),
             ("sun-sun", "mon-sun"),
         ] {
+            assert!(text.parse::<Hours>().unwrap().warning().unwrap().contains(advice), "{text}");
+            let text = &format!("{text}; weekends");
             let error = text.parse::<Hours>().unwrap_err().to_string();
             assert!(error.contains(advice), "{text}: {error}");
             assert_eq!(Hours::parse_stored(text).unwrap().doubt(), Some(error.as_str()));
+        }
+    }
+
+    #[test]
+    fn released_texts_keep_their_meaning() {
+        for (text, meant) in [
+            ("18:00-08:00, sat-sun", "18:00-08:00; sat-sun"),
+            ("22-7\nsat,sun", "22:00-07:00; sat-sun"),
+            ("mon-fri 1-6", "mon-fri 01:00-06:00"),
+            ("18-8 mon-fri 10-16", "18:00-08:00; mon-fri 10:00-16:00"),
+            ("mon-fri, sat-sun 18-8", "18:00-08:00"),
+            ("18-22, 20-8", "18:00-08:00"),
+            ("12-6", "12:00-06:00"),
+            ("sun-sun", "sun"),
+        ] {
+            let [hours, meant] = [text, meant].map(|it| it.parse::<Hours>().unwrap());
+            assert_eq!(meant.warning(), None);
+            assert!(
+                (0..WEEK_MINUTES).all(|at| hours.wait_minutes(at) == meant.wait_minutes(at)),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn any_order_of_released_words_is_accepted() {
+        let words = ["mon", "tue-sun", "sat-sat", "18-8", "9-5", "1-6", "0:30-24"];
+        for seed in 0..3000 {
+            let mut random = crate::random::Random::new(seed);
+            let mut draw = |all: &[&'static str]| all[random.bits() as usize % all.len()];
+            let parts = (0..=seed % 6).flat_map(|_| [draw(&words), draw(&[" ", ",", ";", "\n"])]);
+            let text = String::from_iter(parts);
+            assert!(text.parse::<Hours>().is_ok(), "{text}");
         }
     }
 

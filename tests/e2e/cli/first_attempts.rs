@@ -86,12 +86,6 @@ fn a_pause_says_when_it_ends() {
 }
 
 #[test]
-fn the_doctor_gives_a_verdict_and_then_only_problems() {
-    let said = MeshHome::new().run(["doctor"]).stdout;
-    assert!(said.starts_with("mesh ") && !said.contains("\nworks "), "{said}");
-}
-
-#[test]
 fn a_build_without_the_cache_runs_every_step() {
     let (project, mesh) = (Project::made([("a.c", "int a;")]), MeshHome::new());
     for (flag, run) in [("--quiet", 1), ("--quiet", 0), ("--no-cache", 1)] {

@@ -144,7 +144,7 @@ fn every_flag_of_join_is_remembered_and_can_be_forgotten() {
     let flags = format!(
         "{HERE} --announce /ip4/127.0.0.1/tcp/7 --no-relay --relay-members 3 --relay-circuits 4 \
          --relay-rate 1MB/s --view 9 --slots 1 --only-when-idle --check 100 --memory 1G --files 2G \
-         --idle-exit 1h --grace 7s --engine sandbox --min-isolation bare --metrics 127.0.0.1:0 \
+         --idle-exit never --grace 7s --engine sandbox --min-isolation bare --metrics 127.0.0.1:0 \
          --placement fifo --speculation late --volunteer --hours 0-24 --freeze-grace 9s \
          --guest-priority normal --download-rate 1MB/s --upload-rate 2MB/s --disk 3G --fair-share \
          --keep-all"
@@ -194,7 +194,7 @@ fn a_flag_counts_until_its_own_key_changes_and_only_if_the_node_starts() {
     assert_eq!(slots(), 1);
     write("join.slots = 3");
     assert_eq!(slots(), 3);
-    write("join.hours = 'mon-fri 9-5'");
+    write("join.hours = 'weekdays 9-5'");
     let refused = mesh.run(["join"]);
     assert!(refused.code == Some(65) && refused.stderr.contains("09:00-17:00"), "{refused:?}");
     mesh.ok(["gc"]);

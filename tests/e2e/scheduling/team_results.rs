@@ -103,7 +103,7 @@ fn explain_forget_and_gc_know_the_results_of_commands() {
         "{explained}"
     );
     assert!(own.run("sort in > out").0);
-    assert!(own.mesh("explain out").ok().contains("came from the cache"));
+    assert!(own.mesh("explain out").ok().contains("was reused"));
 
     own.mesh("forget out").ok();
     assert_eq!([(); 2].map(|()| own.run("sort in > out").0), [false, true]);
@@ -258,7 +258,7 @@ fn watched_build_steps_are_shared() {
     assert!(robert.mesh("explain out").ok().contains("that of n0"));
     robert.mesh("forget out").ok();
     robert.mesh("build --watch sort -- make").ok();
-    assert!(!robert.mesh("explain out").ok().contains("came from the cache"));
+    assert!(!robert.mesh("explain out").ok().contains("reused"));
 }
 
 #[test]

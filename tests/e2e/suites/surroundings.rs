@@ -190,12 +190,14 @@ fn xargs_reads_a_table_as_spreadsheets_save_it() {
         run("\u{feff}\"city\",\"year\"\r\n\"Paris, TX\",2020\r\n").stdout,
         "Paris, TX/2020\n"
     );
-    for text in ["City,Year\nParis,2020\n", "city;year\nParis;2020\n", "city,years\nParis,2020\n"] {
+    for text in ["City,Year\nParis,2020\n", "city;year\nParis;2020\n"] {
         let done = run(text);
         assert!(done.code == Some(64) && done.stderr.contains("is no column"), "{done:?}");
     }
+    let done = run("city,years\nParis,2020\n");
+    assert!(done.stdout == "Paris/{year}\n" && done.stderr.contains("is no column"), "{done:?}");
     let done = run("city,year,city\nParis,2020,Rome\n");
-    assert!(done.code == Some(64) && done.stderr.contains("several columns"), "{done:?}");
+    assert!(done.stdout == "Paris/2020\n" && done.stderr.contains("several columns"), "{done:?}");
     // A statement of awk is no misspelt column.
     let words = ["xargs", "--colsep", ",", "--header", ":", "echo", "{next}{text}", "::::", "runs"];
     let done = Place::with(&[("runs", "text\nx\n")]).mesh(&MeshHome::new(), &[], &words);
@@ -203,7 +205,7 @@ fn xargs_reads_a_table_as_spreadsheets_save_it() {
     let words = ["xargs", "--colsep", ",", "--header", ":", "echo", "{note txt}", "::::", "runs"];
     let done =
         Place::with(&[("runs", "note text,year\nx,1\n")]).mesh(&MeshHome::new(), &[], &words);
-    assert!(done.code == Some(64) && done.stderr.contains("is no column"), "{done:?}");
+    assert!(done.stdout == "{note txt} x 1\n" && done.stderr.contains("is no column"), "{done:?}");
 }
 
 #[test]

@@ -15,7 +15,7 @@ pub enum Uncacheable {
     Nondeterministic(Nondeterminism),
     /// Nothing shows yet that this program repeats its result.
     #[error(
-        "{0} may use randomness or the clock; the result is reused once a second run agrees, or at once with --repeatable"
+        "{0} may use chance or the clock; the result is reused once a second run agrees, or at once with --repeatable"
     )]
     Unconfirmed(String),
     /// Two runs with the same inputs had different outputs.

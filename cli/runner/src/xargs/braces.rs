@@ -25,7 +25,9 @@ pub(super) enum Meaning {
     Number,
     /// Number of its slot.
     Slot,
-    /// A name that the header lacks.
+    /// The item of the first of several columns with this name.
+    FirstColumn(isize, Part),
+    /// Text that may be meant as a name, but that the header lacks.
     NoColumn,
     /// The command must not run, for this reason.
     Refused(&'static str),
@@ -65,7 +67,7 @@ impl<'a> Braces<'a> {
                 return match self.before.ends_with(b"$") {
                     true => Meaning::Refused("after $ may be a column or a variable of a shell"),
                     false if names.iter().filter(|it| *it == name).count() > 1 => {
-                        Meaning::Refused("names several columns of the header; use a number")
+                        Meaning::FirstColumn(position, part)
                     }
                     false => Meaning::Item(Some(position), part),
                 };
@@ -136,6 +138,13 @@ impl<'a> Braces<'a> {
             && !name.is_empty()
             && part_of(part).is_some()
             && (is_word && !is_statement || names.iter().any(is_meant))
+    }
+
+    /// Returns true if the braces would name a column with another case or another separator.
+    pub(super) fn is_in_header(&self, names: &[OsString]) -> bool {
+        let mut fields =
+            names.iter().flat_map(|it| it.as_bytes().split(|byte| b"\t;,|".contains(byte)));
+        fields.any(|it| it.eq_ignore_ascii_case(self.inner))
     }
 
     /// Returns true if the braces are part of a file name, and not of a program in another language.

@@ -224,6 +224,12 @@ impl Xargs {
         move || oddities.messages()
     }
 
+    /// Returns messages about braces in the command that may be meant in another way.
+    #[doc(hidden)]
+    pub fn doubts(&self) -> impl Iterator<Item = &String> {
+        self.template.doubts.iter()
+    }
+
     /// Returns true if the command has `{%}`.
     pub fn has_slots(&self) -> bool {
         self.template.has_slots()

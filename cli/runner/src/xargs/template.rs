@@ -1,6 +1,7 @@
 //! The command of `mesh xargs`, in which replacement strings stand for items. They are those of GNU parallel, or
 //! with `-I` the one of xargs.
 
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::ops::Range;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -74,6 +75,8 @@ pub(super) struct Template {
     /// The words; for a shell, the parts of its text between blanks, and the blanks.
     words: Vec<Vec<Piece>>,
     joining: Joining,
+    /// Messages about braces that may be meant in another way.
+    pub(super) doubts: BTreeSet<String>,
 }
 
 impl Template {
@@ -84,15 +87,19 @@ impl Template {
         joining: Joining,
         surroundings: Surroundings,
     ) -> Result<Self, BuildError> {
+        let mut doubts = BTreeSet::new();
         if command.is_empty() {
             return Ok(Self {
                 starter: Starter::OfItems(surroundings),
                 words: Vec::new(),
                 joining,
+                doubts,
             });
         }
         let mut words = match syntax {
-            Syntax::Parallel(width, names) => parse_as_parallel(command, width, names)?,
+            Syntax::Parallel(width, names) => {
+                parse_as_parallel(command, width, names, &mut doubts)?
+            }
             Syntax::Xargs(replaced) => {
                 command.iter().map(|word| parse_as_xargs(word.as_bytes(), replaced)).collect()
             }
@@ -135,7 +142,7 @@ impl Template {
                 hint,
             ));
         }
-        Ok(Self { starter, words, joining })
+        Ok(Self { starter, words, joining, doubts })
     }
 
     pub(super) fn has_slots(&self) -> bool {
@@ -246,6 +253,7 @@ fn parse_as_parallel(
     command: &[OsString],
     width: usize,
     names: &[OsString],
+    doubts: &mut BTreeSet<String>,
 ) -> Result<Vec<Vec<Piece>>, BuildError> {
     let refused = |text: &[u8], reason: &str| {
         let hint =
@@ -255,7 +263,7 @@ fn parse_as_parallel(
     if let Some(text) = perl_expression(command.join(OsStr::new(" ")).as_bytes()) {
         return Err(refused(text, "is an expression in Perl, which mesh does not evaluate"));
     }
-    let mut words = Vec::new();
+    let (mut words, mut misread) = (Vec::new(), None);
     for (nth, word) in command.iter().map(|word| word.as_bytes()).enumerate() {
         let follows_option =
             command[..nth].last().is_some_and(|it| matches!(it.as_bytes(), [b'-', .., b'c']));
@@ -263,21 +271,31 @@ fn parse_as_parallel(
         let mut found = Vec::new();
         for braces in (0..word.len()).filter_map(|at| Braces::at(word, at)) {
             let place = braces.before.len()..word.len() - braces.after.len();
+            let typed = String::from_utf8_lossy(&word[place.clone()]);
             match braces.meaning(width, names, has_parameters) {
                 Meaning::Text => {}
                 Meaning::Item(position, part) => found.push((place, Piece::Item(position, part))),
                 Meaning::Number => found.push((place, Piece::Number)),
                 Meaning::Slot => found.push((place, Piece::Slot)),
+                Meaning::FirstColumn(position, part) => {
+                    doubts.insert(format!("{typed} names several columns, and stands for the first; a number selects another"));
+                    found.push((place, Piece::Item(Some(position), part)));
+                }
                 Meaning::NoColumn => {
                     let reason = format!("is no column: {}", describe_columns(names));
-                    return Err(refused(&word[place], &reason));
+                    doubts.insert(format!("{typed} stays as it is, because it {reason}"));
+                    if braces.is_in_header(names) {
+                        misread.get_or_insert_with(|| refused(&word[place], &reason));
+                    }
                 }
                 Meaning::Refused(reason) => return Err(refused(&word[place], reason)),
             }
         }
         words.push(pieces(word, found));
     }
-    Ok(words)
+    // A command that uses some column has understood the header. Its other braces may be those of jq or awk.
+    let uses_column = words.iter().flatten().any(|piece| matches!(piece, Piece::Item(..)));
+    misread.filter(|_| !uses_column).map_or(Ok(words), Err)
 }
 
 /// Returns the replacement strings of a word, which are in order and apart, with the text around them.

@@ -13,11 +13,16 @@ use super::{counted, print_line};
 use crate::args::DoctorArgs;
 use crate::error::CliError;
 use crate::exit;
+use crate::ui::{Reader, stderr};
 
 pub(crate) fn run(args: &DoctorArgs) -> Result<(), CliError> {
     let checks = checks();
-    if !args.json {
-        print_line(verdict(&checks))?;
+    let reader = Reader::of_stdout();
+    let lists_all = args.verbose || reader == Reader::Script;
+    match reader {
+        _ if args.json => {}
+        Reader::Person => print_line(verdict(&checks, lists_all))?,
+        Reader::Script => stderr::write_line(verdict(&checks, lists_all)),
     }
     for check in &checks {
         if args.json {
@@ -27,7 +32,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<(), CliError> {
                 "detail": check.detail,
                 "hint": check.hint,
             }))?;
-        } else if args.verbose || check.status != Status::Works {
+        } else if lists_all || check.status != Status::Works {
             print_line(line(check))?;
         }
     }
@@ -40,7 +45,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<(), CliError> {
     Err(CliError::new(exit::UNAVAILABLE, format_args!("{count} failed: {}", names.join(", "))))
 }
 
-fn verdict(checks: &[Check]) -> String {
+fn verdict(checks: &[Check], lists_all: bool) -> String {
     let count = |status| checks.iter().filter(|check| check.status == status).count();
     let verdict = match (count(Status::Broken), count(Status::Limited)) {
         (0, 0) => "mesh works on this machine".to_owned(),
@@ -49,7 +54,8 @@ fn verdict(checks: &[Check]) -> String {
         }
         (broken, _) => format!("mesh has {} on this machine", counted(broken, "problem")),
     };
-    format!("{verdict} ({} of {} checks passed; -v lists all)", count(Status::Works), checks.len())
+    let more = if lists_all { "" } else { "; -v lists all" };
+    format!("{verdict} ({} of {} checks passed{more})", count(Status::Works), checks.len())
 }
 
 /// Returns the features of this machine, which explain failures, and then the trials, which decide.

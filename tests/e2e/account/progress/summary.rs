@@ -85,3 +85,13 @@ fn the_probes_of_cargo_are_not_listed() {
         );
     }
 }
+
+#[test]
+fn the_doctor_gives_a_verdict_and_then_only_problems() {
+    let (mesh, (mut terminal, slave)) = (MeshHome::new(), Terminal::new());
+    let mut child = mesh.command(["doctor"]).stdout(slave).spawn().unwrap();
+    terminal.show_until(|_| false);
+    child.wait().unwrap();
+    let said = terminal.lines.join("\n");
+    assert!(said.starts_with("mesh ") && !said.contains("\nworks "), "{said}");
+}
