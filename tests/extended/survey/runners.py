@@ -34,9 +34,9 @@ done"""
 VENV = "/usr/bin/python3 -m venv ../python; pip install -qU pip\n" + PIP
 CONDA = "micromamba create -qy --always-copy -p ../python -c conda-forge python=3.12 pip\n" + PIP
 # Each project has its own option for building its tests.
-CMAKE = r"""[ -d _out ] || cmake -B _out -DCMAKE_BUILD_TYPE=Release $(cmake -B _out -L 2>&1 |
-grep -E '^\w*TEST\w*:BOOL=OFF' | grep -Ev 'DISABLE|SKIP|NO_|WITHOUT' | sed 's/^/-D/; s/OFF$/ON/')
-cmake --build _out -j2"""
+CMAKE_TESTS = r"""$(cmake -B _out -L 2>&1 |
+grep -E '^\w*TEST\w*:BOOL=OFF' | grep -Ev 'DISABLE|SKIP|NO_|WITHOUT' | sed 's/^/-D/; s/OFF$/ON/')"""
+CMAKE = f"[ -d _out ] || cmake -B _out -DCMAKE_BUILD_TYPE=Release {CMAKE_TESTS}\ncmake --build _out -j2"
 PROGRAMS = "$(find _out -type f -executable ! -name '*.so*' | sort | xargs grep -l _ZN7testing4Test)"
 PYTEST = Runner(
     sign="[ps][ye][pt]*.[tp][oy]*",

@@ -15,6 +15,7 @@ import sys
 from pathlib import Path
 
 import debian
+from colleague_lab import RECIPES
 from lab import Verdict, examine
 from projects import COMPILERS, ROOT, TARGET, Unfit, detect, fetch
 from runners import RUNNERS
@@ -38,10 +39,25 @@ def try_suite(project: str, mesh: Path, name: str, logs: Path) -> Verdict:
     return examine(source, mesh, ["suite_lab.py", name], runner.install, logs)
 
 
-def attempt(project: str, mesh: Path, compiler: str, runner: str | None) -> Verdict:
+def try_colleague(project: str, mesh: Path, compiler: str, build: str, logs: Path) -> Verdict:
+    source = fetch(project)
+    name = next((it for it in RECIPES if any(source.glob(RUNNERS[it].sign))), None)
+    if name is None:
+        raise Unfit("it is no project for CMake or Cargo")
+    tools = [RUNNERS[name].packages, "git, iproute2, pkgconf", COMPILERS[compiler].packages]
+    debian.install(tools + debian.dependencies(project, source), has_tests=True)
+    return examine(source, mesh, ["colleague_lab.py", name, compiler, build], RECIPES[name].install, logs)
+
+
+def attempt(project: str, mesh: Path, options: argparse.Namespace) -> Verdict:
     logs = TARGET / "survey" / Path(project).resolve().name
     try:
-        verdict = (try_suite if runner else try_build)(project, mesh, runner or compiler, logs)
+        if options.colleague:
+            verdict = try_colleague(project, mesh, options.compiler, options.colleague, logs)
+        elif options.tests:
+            verdict = try_suite(project, mesh, options.tests, logs)
+        else:
+            verdict = try_build(project, mesh, options.compiler, logs)
     except Unfit as unfit:
         verdict = Verdict("unfit", str(unfit))
     details = [*verdict.reasons, f"logs: {logs}"] if verdict.reasons else []
@@ -60,13 +76,15 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/extended/real --survey", description=__doc__)
     parser.add_argument("projects", nargs="+", metavar="PROJECT", help="debian:NAME, crate:NAME, pypi:NAME or a folder")
     parser.add_argument("--compiler", choices=COMPILERS, default="gcc", help="for C and C++")
-    parser.add_argument("--tests", choices=RUNNERS, help="runs their tests instead")
+    kind = parser.add_mutually_exclusive_group()
+    kind.add_argument("--tests", choices=RUNNERS, help="runs their tests instead")
+    kind.add_argument("--colleague", choices=["debug", "lto"], help="tests such a build in another user's checkout")
     options = parser.parse_args()
     if os.geteuid():
         parser.error("it needs root")
     os.umask(0o022)
     mesh = binary()
-    outcomes = [attempt(project, mesh, options.compiler, options.tests).outcome for project in options.projects]
+    outcomes = [attempt(project, mesh, options).outcome for project in options.projects]
     print(f"{outcomes.count('holds')} of {len(outcomes) - outcomes.count('unfit')} projects hold")
     return 0 if set(outcomes) == {"holds"} else 1
 
