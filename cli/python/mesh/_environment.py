@@ -28,7 +28,7 @@ SELDOM = frozenset({"test", "idlelib", "turtledemo", "lib2to3", "ensurepip", "tk
 LOADER_DIRECTORIES = re.compile(r"(/usr)?/lib(64)?(/[^/]+-linux-[^/]+)?")
 
 #: Modules of this package that the worker imports.
-RUNTIME = ("__init__.py", "_chance.py", "_effects.py", "_encoding.py", "_recognition.py", "_stand_in.py", "_thunk.py", "_values.py", "_variables.py", "_warm.py", "_worker.py")
+RUNTIME = ("__init__.py", "_chance.py", "_effects.py", "_encoding.py", "_preparation.py", "_recognition.py", "_stand_in.py", "_thunk.py", "_values.py", "_variables.py", "_warm.py", "_worker.py")
 
 
 class Environment(NamedTuple):
@@ -270,6 +270,12 @@ def _system(files: Sequence[str]) -> Dict[str, str]:
     return found
 
 
+def _without_detours(path: str) -> str:
+    """Returns one spelling for a library that the loader has found through run paths such as `$ORIGIN/../..`."""
+    directory, name = os.path.split(path)
+    return os.path.join(os.path.realpath(directory), name) if ".." in path.split("/") else os.path.normpath(path)
+
+
 def _find_program(name: str) -> str:
     found = shutil.which(name)
     if not found:
@@ -277,7 +283,7 @@ def _find_program(name: str) -> str:
     with open(found, "rb") as file:
         if file.read(4) != b"\x7fELF":
             raise Error(f"{found} is a script; name its interpreter, and pass the script as a mesh.File")
-    return found
+    return _without_detours(found)
 
 
 def prepare(modules: Set[str], local: Dict[str, LocalModule], programs: Sequence[str]) -> Environment:
@@ -303,6 +309,7 @@ def prepare(modules: Set[str], local: Dict[str, LocalModule], programs: Sequence
         paths.update({f"{_worker.MODULES}/{target}": path for path, target in local.values()})
     found = [_find_program(program) for program in sorted(set(programs))]
     system.update(found, *(_libraries(program=program) for program in found))
+    system = set(map(_without_detours, system))
     trees.update(_system(sorted(system)))
     variables = {
         # A call has one core. Numerical libraries would start a thread for each core of the machine.

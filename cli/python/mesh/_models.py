@@ -1,173 +1,74 @@
-"""Finds a model for images in a folder or at Hugging Face.
-
-A repository has a model in ONNX, or the weights of a ResNet of timm or of DETR. These are converted here, because the
-usual converters would need PyTorch.
-"""
+"""Finds a model for images in a folder or at Hugging Face, and reads its configuration."""
 
 from __future__ import annotations
 
 import importlib
-import itertools
 import json
 import os
 import re
 import shutil
+import sys
 import tempfile
-from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from . import _program
-from ._values import Error
+from . import _conversion, _preparation, _program
+from ._preparation import Preparation
+from ._recognition import MASK, Model
+from ._values import Error, File
 
-numpy: Any = importlib.import_module("numpy")
 onnx: Any = importlib.import_module("onnx")
 hub: Any = importlib.import_module("huggingface_hub")
 safetensors: Any = importlib.import_module("safetensors.numpy")
-helper, numpy_helper = onnx.helper, onnx.numpy_helper
 
 #: Repository with the names of the classes of ImageNet, which those of timm lack.
 IMAGENET_LABELS = "microsoft/resnet-50"
 
-#: Number of DETR's channels, and of its attention heads.
-WIDTH, HEADS = 256, 8
+#: Suffix of a downloaded model's folder. Those without it have a fixed size, and lack the settings for pictures.
+LAYOUT = "@2"
+
+SETTINGS = "preprocessor_config.json"
+
+#: Edge of the input of a model that states none.
+USUAL_EDGE = 224
+
+#: Types of detectors that have no label for "no object".
+INDEPENDENT = ("conditional_detr", "d_fine", "dab-detr", "deformable_detr", "rt_detr", "rt_detr_v2")
 
 
-class Graph:
-    """Builds an ONNX graph from named weights. Methods take and return the names of tensors."""
-
-    def __init__(self, repository: str) -> None:
-        self.weights = safetensors.load_file(hub.hf_hub_download(repository, "model.safetensors"))
-        self.nodes: list[Any] = []
-
-    def add(self, kind: str, *inputs: str, **options: Any) -> str:
-        self.nodes.append(helper.make_node(kind, inputs, [f"step{len(self.nodes)}"], **options))
-        return str(self.nodes[-1].output[0])
-
-    def constant(self, value: Any, kind: str = "float32") -> str:
-        return self.add("Constant", value=numpy_helper.from_array(numpy.asarray(value, kind)))
-
-    def reshape(self, last: str, *shape: int) -> str:
-        return self.add("Reshape", last, self.constant(shape, "int64"))
-
-    def apply(self, kind: str, last: str, name: str, **options: Any) -> str:
-        return self.add(kind, last, f"{name}.weight", f"{name}.bias", **options)
-
-    def linear(self, last: str, name: str) -> str:
-        return self.apply("Gemm", last, name, transB=1)
-
-    def numbered(self, prefix: str, start: int = 0) -> Iterator[str]:
-        """Yields the names of the layers that a number after `prefix` distinguishes."""
-        names = (f"{prefix}{number}" for number in itertools.count(start))
-        return itertools.takewhile(lambda name: any(key.startswith(f"{name}.") for key in self.weights), names)
-
-    def convolution(self, last: str, conv: str, norm: str, stride: int) -> str:
-        size = self.weights[f"{conv}.weight"].shape[-1]
-        last = self.add("Conv", last, f"{conv}.weight", strides=[stride] * 2, pads=[size // 2] * 4)
-        parts = (f"{norm}.{part}" for part in ("weight", "bias", "running_mean", "running_var"))
-        return self.add("BatchNormalization", last, *parts)
-
-    def resnet(self, prefix: str) -> str:
-        """Returns the features of the input, one for 32 x 32 pixels (He et al., CVPR 2016)."""
-        last = self.add("Relu", self.convolution("pixels", f"{prefix}conv1", f"{prefix}bn1", 2))
-        last = self.add("MaxPool", last, kernel_shape=[3, 3], strides=[2, 2], pads=[1] * 4)
-        for layer in self.numbered(f"{prefix}layer", 1):
-            for block in self.numbered(f"{layer}."):
-                last = self.residual(last, block, 2 if block.endswith(".0") and not layer.endswith("1") else 1)
-        return last
-
-    def residual(self, last: str, block: str, stride: int) -> str:
-        short, convs = last, list(self.numbered(f"{block}.conv", 1))
-        if f"{block}.downsample.0.weight" in self.weights:
-            short = self.convolution(last, f"{block}.downsample.0", f"{block}.downsample.1", stride)
-        for conv in convs:
-            last = self.convolution(last, conv, f"{block}.bn{conv[-1]}", stride if conv == convs[-2] else 1)
-            last = self.add("Relu", self.add("Add", last, short) if conv == convs[-1] else last)
-        return last
-
-    def attention(self, name: str, last: str, places: str, source: str, source_places: str) -> str:
-        def heads(tensor: str, part: str, order: Sequence[int]) -> str:
-            split = self.reshape(self.linear(tensor, f"{name}.{part}_proj"), -1, HEADS, WIDTH // HEADS)
-            return self.add("Transpose", split, perm=order)
-
-        queries = heads(self.add("Add", last, places), "q", [1, 0, 2])
-        keys = heads(self.add("Add", source, source_places), "k", [1, 2, 0])
-        scores = self.add("Div", self.add("MatMul", queries, keys), self.constant((WIDTH / HEADS) ** 0.5))
-        mixed = self.add("MatMul", self.add("Softmax", scores), heads(source, "v", [1, 0, 2]))
-        mixed = self.linear(self.reshape(self.add("Transpose", mixed, perm=[1, 0, 2]), -1, WIDTH), f"{name}.out_proj")
-        return self.apply("LayerNormalization", self.add("Add", last, mixed), f"{name}_layer_norm")
-
-    def transformer(self, name: str, last: str, places: str, encoded: tuple[str, str] | None = None) -> str:
-        for layer in self.numbered(f"{name}.layers."):
-            last = self.attention(f"{layer}.self_attn", last, places, last, places)
-            if encoded:
-                last = self.attention(f"{layer}.encoder_attn", last, places, *encoded)
-            step = self.linear(self.add("Relu", self.linear(last, f"{layer}.fc1")), f"{layer}.fc2")
-            last = self.apply("LayerNormalization", self.add("Add", last, step), f"{layer}.final_layer_norm")
-        return last
-
-    def model(self, size: tuple[int, int], *names: str) -> Any:
-        pixels = helper.make_tensor_value_info("pixels", onnx.TensorProto.FLOAT, [1, 3, *size])
-        outputs = [helper.make_tensor_value_info(name, onnx.TensorProto.FLOAT, None) for name in names]
-        values = [numpy_helper.from_array(value, name) for name, value in self.weights.items() if value.ndim]
-        graph = helper.make_graph(self.nodes, "model", [pixels], outputs, values)
-        return helper.make_model(graph, opset_imports=[helper.make_opsetid("", 17)], ir_version=8)
-
-
-def classifier(repository: str) -> Any:
-    """Returns the model of a ResNet."""
-    graph = Graph(repository)
-    features = graph.add("Flatten", graph.add("GlobalAveragePool", graph.resnet("")))
-    return graph.model((224, 224), graph.linear(features, "fc"))
-
-
-def waves(count: int) -> Any:
-    """Encodes the positions along one axis as alternating sines and cosines."""
-    channels = numpy.arange(WIDTH // 2)
-    turns = numpy.arange(1, count + 1)[:, None] / count / 10000 ** (channels // 2 * 4 / WIDTH)
-    return numpy.sin(2 * numpy.pi * (turns + channels % 2 / 4))
-
-
-def detector(repository: str, rows: int = 15, columns: int = 20) -> Any:
-    """Returns the model of DETR (Carion et al., ECCV 2020)."""
-    graph = Graph(repository)
-    image = graph.apply("Conv", graph.resnet("model.backbone.conv_encoder.model."), "model.input_projection")
-    places = graph.constant([[*row, *column] for row in waves(rows) for column in waves(columns)])
-    image = graph.transformer("model.encoder", graph.add("Transpose", graph.reshape(image, WIDTH, -1)), places)
-    queries = "model.query_position_embeddings.weight"
-    objects = graph.transformer("model.decoder", graph.constant(graph.weights[queries] * 0), queries, (image, places))
-    boxes = objects = graph.apply("LayerNormalization", objects, "model.decoder.layernorm")
-    for number, activation in enumerate(["Relu", "Relu", "Sigmoid"]):
-        boxes = graph.add(activation, graph.linear(boxes, f"bbox_predictor.layers.{number}"))
-    return graph.model((32 * rows, 32 * columns), graph.linear(objects, "class_labels_classifier"), boxes)
+def _table(file: str | Path) -> dict[str, Any]:
+    try:
+        return {**json.loads(Path(file).read_bytes())}
+    except (TypeError, ValueError) as error:
+        raise Error(f"{file} is no table in JSON: {error}") from error
 
 
 def _optional(repository: str, name: str) -> str | None:
     try:
         return str(hub.hf_hub_download(repository, name))
+    except hub.utils.LocalEntryNotFoundError:
+        # The hub is unreachable, so the file may well exist.
+        raise
     except hub.utils.EntryNotFoundError:
         return None
 
 
 def _fetch(repository: str, directory: Path) -> None:
     """Fills a directory with the model of a repository and its settings."""
-    config = json.loads(Path(hub.hf_hub_download(repository, "config.json")).read_text())
-    is_detr = config.get("model_type") == "detr" and config.get("d_model") == WIDTH and not config.get("dilation")
-    if re.fullmatch(r"resnet\d+", config.get("architecture", "")):
-        onnx.save(classifier(repository), directory / "model.onnx")
-        names = config.get("label_names")
-        if names:
-            config = {"id2label": dict(enumerate(names))}
-        elif config.get("num_classes") == 1000:
-            config = json.loads(Path(hub.hf_hub_download(IMAGENET_LABELS, "config.json")).read_text())
-    elif is_detr:
-        onnx.save(detector(repository), directory / "model.onnx")
+    config = _table(hub.hf_hub_download(repository, "config.json"))
+    convert = _conversion.converter_for(config)
+    if convert and (weights := _optional(repository, "model.safetensors")):
+        onnx.save(convert(safetensors.load_file(weights)), directory / "model.onnx")
     elif model := _optional(repository, "model.onnx") or _optional(repository, "onnx/model.onnx"):
         shutil.copyfile(model, directory / "model.onnx")
-        if settings := _optional(repository, "preprocessor_config.json"):
-            shutil.copyfile(settings, directory / "preprocessor_config.json")
     else:
-        raise Error(f"{repository} has no model.onnx, and is neither a ResNet of timm nor DETR")
+        raise Error(f"{repository} has no model.onnx, and is neither a plain ResNet nor DETR")
+    if "pretrained_cfg" not in config and (settings := _optional(repository, SETTINGS)):
+        shutil.copyfile(settings, directory / SETTINGS)
+    if names := config.get("label_names"):
+        config["id2label"] = dict(enumerate(names))
+    elif "id2label" not in config and config.get("num_classes") == 1000:
+        config["id2label"] = _table(hub.hf_hub_download(IMAGENET_LABELS, "config.json"))["id2label"]
     (directory / "config.json").write_text(json.dumps(config))
 
 
@@ -177,7 +78,7 @@ def directory_of(model: str) -> Path:
         return Path(model)
     if not re.fullmatch(r"\w[\w.-]*/\w[\w.-]*", model):
         raise Error(f"{model} is neither a folder nor a name at Hugging Face, such as timm/resnet18.a1_in1k")
-    directory = Path(_program.home(), "models", model)
+    directory = Path(_program.home(), "models", model + LAYOUT)
     if not directory.exists():
         os.makedirs(_program.home(), mode=0o700, exist_ok=True)
         directory.parent.mkdir(parents=True, exist_ok=True)
@@ -195,6 +96,49 @@ def labels_in(directory: Path) -> dict[int, str]:
     """Returns the names of the labels of a model."""
     file = directory / "config.json"
     try:
-        return {int(number): str(name) for number, name in json.loads(file.read_text())["id2label"].items()}
+        return {int(number): str(name) for number, name in _table(file)["id2label"].items()}
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         raise Error(f"{file} has no table id2label with the names of the labels") from error
+
+
+def _interface(file: Path) -> tuple[int, int, bool]:
+    """Returns the width and height of a model's input, with 0 for any, and whether the model is a detector."""
+    try:
+        graph = onnx.load(file, load_external_data=False).graph
+    except importlib.import_module("google.protobuf.message").DecodeError as error:
+        raise Error(f"{file} is no model in ONNX") from error
+    others = {MASK, *(it.name for it in graph.initializer)}
+    inputs = [it.type.tensor_type.shape.dim for it in graph.input if it.name not in others]
+    shape = [max(it.dim_value, 0) for it in inputs[0]] if len(inputs) == 1 else []
+    if len(shape) != 4 or shape[1] not in (0, 3):
+        raise Error(f"{file} needs other inputs than pixels in the shape 1 x 3 x height x width")
+    return shape[3], shape[2], len(graph.output) > 1
+
+
+def model_in(directory: Path) -> Model:
+    """Returns the model in a folder. Raises `Error` unless pictures can be prepared as its configuration says."""
+    config, file = _table(directory / "config.json"), directory / SETTINGS
+    width, height, is_detector = _interface(directory / "model.onnx")
+    size = width or USUAL_EDGE, height or USUAL_EDGE
+    unsized = Preparation(size=size) if is_detector else Preparation(crop=size, covers_crop=True)
+    unsized = unsized._replace(is_size_assumed=not (width and height))
+    try:
+        if "pretrained_cfg" in config and not file.exists():
+            file = directory / "config.json"
+            steps = _preparation.of_timm(config["pretrained_cfg"])
+        elif file.exists():
+            steps = _preparation.of_transformers(_table(file), config.get("model_type", ""), unsized)
+        else:
+            steps = unsized
+            print(f"mesh-label: {file} does not exist; assuming the colours of ImageNet", file=sys.stderr)
+    except ValueError as error:
+        raise Error(f"{file} asks for a preparation of pictures that mesh-label does not know: {error}") from error
+    made = steps.crop or steps.size
+    if (made or steps.shortest) and any(edge not in (0, own) for edge, own in zip((width, height), made or (0, 0))):
+        asked = "{} x {} pixels".format(*made) if made else "the shape of each photo"
+        raise Error(f"{file} asks for {asked}, but model.onnx takes only {width or 'any'} x {height or 'any'}")
+    if made and steps.is_size_assumed:
+        print(f"mesh-label: {directory} states no size; assuming {made[0]} x {made[1]} pixels", file=sys.stderr)
+    is_multiple = config.get("problem_type") == "multi_label_classification" or len(labels_in(directory)) == 1
+    is_independent = config.get("model_type") in INDEPENDENT if is_detector else is_multiple
+    return Model(File(directory / "model.onnx"), steps, is_independent)

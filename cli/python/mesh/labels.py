@@ -10,8 +10,8 @@ import argparse
 import csv
 import functools
 import itertools
-import json
 import math
+import os
 import sys
 import tempfile
 from collections.abc import Iterator, Sequence
@@ -22,7 +22,7 @@ import mesh
 
 from ._media import ffmpeg, status_of
 
-PHOTOS = frozenset(".bmp .gif .jpeg .jpg .png .ppm .tif .tiff .webp".split())
+PHOTOS = frozenset(".avif .bmp .gif .heic .heif .hif .jfif .jpe .jpeg .jpg .png .ppm .tif .tiff .webp".split())
 
 COLUMNS = ("file", "seconds", "label", "probability", "left", "top", "right", "bottom")
 
@@ -31,9 +31,6 @@ BATCH = 128
 
 #: Minimum size of a batch, and the number of batches from which they grow.
 BATCH_MIN, BATCHES = 16, 16
-
-#: Mean and deviation of the colours of ImageNet, for a model that names none.
-IMAGENET = {"image_mean": (0.485, 0.456, 0.406), "image_std": (0.229, 0.224, 0.225)}
 
 
 class Picture(NamedTuple):
@@ -44,17 +41,37 @@ class Picture(NamedTuple):
     file: Path
 
 
+def _remark(file: Path, text: str) -> None:
+    print(f"mesh-label: {str(file)!r} {text}", file=sys.stderr)
+
+
+def _photos_in(folder: Path) -> Iterator[Path]:
+    """Yields the photos in a folder and below it, and names all else."""
+    for entry in sorted(folder.iterdir()):
+        if entry.is_dir() and not os.access(entry, os.R_OK | os.X_OK) or not entry.exists():
+            _remark(entry, "is left out: it cannot be read")
+        elif entry.is_dir() and entry.is_symlink():
+            _remark(entry, "is left out: a link to a folder counts only as an argument")
+        elif entry.is_dir():
+            yield from _photos_in(entry)
+        elif entry.suffix.lower() in PHOTOS and entry.is_file():
+            yield entry
+        else:
+            _remark(entry, "is left out: it is no photo in a known format; a film counts only as an argument")
+
+
 def pictures(source: Path, every: float, scratch: str) -> Iterator[Picture]:
     """Yields the photos in a folder and below it, a photo, or a frame for each `every` seconds of a film."""
     if source.is_dir():
-        files = sorted(it for it in source.rglob("*") if it.suffix.lower() in PHOTOS and it.is_file())
-        yield from (Picture(it, "", it) for it in files)
+        yield from (Picture(it, "", it) for it in _photos_in(source))
     elif source.stat() and source.suffix.lower() in PHOTOS:
         yield Picture(source, "", source)
     else:
         place = Path(tempfile.mkdtemp(dir=scratch))
         how = ["-map", "0:v:0", "-vf", f"fps=1/{every}:round=up", "-q:v", 2, "-bitexact"]
         ffmpeg("-i", source.absolute(), *how, "%08d.jpg", cwd=place)
+        if not any(place.iterdir()):
+            _remark(source, "is left out: it has no frame")
         yield from (Picture(source, f"{at * every:.10g}", it) for at, it in enumerate(sorted(place.iterdir())))
 
 
@@ -73,10 +90,7 @@ def label(options: argparse.Namespace, scratch: str) -> int:
     if not found:
         raise mesh.Error(f"there is no photo in {', '.join(options.sources)}")
     directory = _models.directory_of(options.model)
-    names, colours = _models.labels_in(directory), dict(IMAGENET)
-    if (settings := directory / "preprocessor_config.json").exists():
-        colours.update(json.loads(settings.read_text()))
-    model = (mesh.File(directory / "model.onnx"), colours["image_mean"], colours["image_std"])
+    names, model = _models.labels_in(directory), _models.model_in(directory)
     # The batches do not depend on the width of the mesh, so that a later call finds their results.
     size = min(max(math.ceil(len(found) / BATCHES), BATCH_MIN), BATCH)
     batches = [[mesh.File(it.file) for it in found[start : start + size]] for start in range(0, len(found), size)]
@@ -84,10 +98,13 @@ def label(options: argparse.Namespace, scratch: str) -> int:
     results: Any = mesh.map(function, batches, packages=_recognition.PACKAGES, memo="always")
     table, status = csv.writer(sys.stdout, lineterminator="\n"), 0
     table.writerow(COLUMNS)
-    for done, (picture, objects) in enumerate(zip(found, itertools.chain.from_iterable(results)), 1):
+    for done, (picture, (objects, remark)) in enumerate(zip(found, itertools.chain.from_iterable(results)), 1):
+        if remark:
+            _remark(picture.source, remark)
         if objects is None:
-            print(f"mesh-label: {str(picture.source)!r} is no complete image", file=sys.stderr)
             status = 1
+        elif unnamed := {it[0] for it in objects} - names.keys():
+            raise mesh.Error(f"id2label in {directory / 'config.json'} has no name for the label {min(unnamed)}")
         rows = [(names[number], f"{chance:.3f}", *edges) for number, chance, edges in objects or ()]
         for row in rows or [()] * (objects is not None):
             cells = (picture.source, picture.seconds, *row)
