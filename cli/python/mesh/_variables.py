@@ -27,7 +27,7 @@ RUNNERS = ("_pytest", "pluggy")
 def _reader(frame: Any) -> Any:
     """Returns the frame on whose behalf the standard library reads a variable."""
     while frame.f_back is not None:
-        file = frame.f_code.co_filename
+        file = frame.f_code.co_filename.replace("/lib64/", "/lib/")
         if not (file.startswith("<frozen") or ("/lib/python" in file and "-packages/" not in file)):
             break
         frame = frame.f_back

@@ -25,6 +25,7 @@ class MeshBackend(_joblib.AutoBatchingMixin, _joblib.ParallelBackendBase):  # ty
 
     default_n_jobs = -1
     supports_retrieve_callback = True
+    supports_inner_max_num_threads = True
 
     #: Each batch has a process of its own, so that batches have to be longer than in a pool of processes. In seconds.
     MIN_IDEAL_BATCH_DURATION, MAX_IDEAL_BATCH_DURATION = 1, 10
@@ -34,6 +35,11 @@ class MeshBackend(_joblib.AutoBatchingMixin, _joblib.ParallelBackendBase):  # ty
         self._options = options
         self._executor: Executor | None = None
 
+    def _new_executor(self) -> Executor:
+        threads = self.inner_max_num_threads
+        limits = {} if threads is None else dict.fromkeys(self.MAX_NUM_THREADS_VARS, str(threads))
+        return Executor(**{**self._options, "variables": {**limits, **self._options.get("variables", {})}})
+
     def effective_n_jobs(self, n_jobs: int | None) -> int:
         """Counts a negative number of jobs from the slots of the mesh, instead of the cores of this machine."""
         if n_jobs == 0:
@@ -42,7 +48,7 @@ class MeshBackend(_joblib.AutoBatchingMixin, _joblib.ParallelBackendBase):  # ty
         return n_jobs if n_jobs > 0 else max(width() + 1 + n_jobs, 1)
 
     def configure(self, n_jobs: int = 1, parallel: Any = None, **_: Any) -> int:
-        self.parallel, self._executor = parallel, Executor(**self._options)
+        self.parallel, self._executor = parallel, self._new_executor()
         return self.effective_n_jobs(n_jobs)
 
     def submit(self, func: Callable[[], Any], callback: Callable[[Any], None] | None = None) -> Future[Any]:
@@ -62,7 +68,7 @@ class MeshBackend(_joblib.AutoBatchingMixin, _joblib.ParallelBackendBase):  # ty
     def abort_everything(self, ensure_ready: bool = True) -> None:
         self.terminate()
         if ensure_ready:
-            self._executor = Executor(**self._options)
+            self._executor = self._new_executor()
 
     def terminate(self) -> None:
         if self._executor is not None:

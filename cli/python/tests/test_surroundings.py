@@ -110,3 +110,31 @@ def test_calls_run_without_a_home_unless_they_must_run_elsewhere(tmp_path):
 def test_calls_end_without_a_namespace_for_processes():
     words = [sys.executable, "-c", "import mesh; print(*mesh.map(abs, [-3, -4], memo=False))"]
     assert subprocess.check_output(words, env={**os.environ, "MESH_ENGINE": "container"}, timeout=600) == b"3 4\n"
+
+
+def test_a_library_may_be_found_under_several_spellings(tmp_path):
+    """The run paths of conda's packages lead from many directories to one."""
+    (tmp_path / "answer.c").write_text("int answer(void) { return 42; }")
+    (tmp_path / "main.c").write_text("int answer(void); int main(void) { return answer(); }")
+    subprocess.run("cc -shared answer.c -o libanswer.so".split(), cwd=tmp_path, check=True)
+    programs = [str(tmp_path / name / name) for name in ("one", "other")]
+    for program in programs:
+        os.mkdir(os.path.dirname(program))
+        subprocess.run([*"cc main.c -L. -lanswer -Wl,-rpath,$ORIGIN/.. -o".split(), program], cwd=tmp_path, check=True)
+    assert list(mesh.map(lambda name: subprocess.call([name]), ["one", "other"], programs=programs)) == [42, 42]
+
+
+@pytest.mark.parametrize("directory", ["lib", "lib64"])
+def test_the_standard_library_reads_variables_for_its_caller(directory):
+    from mesh._variables import _reader
+
+    code = compile("reader(sys._getframe())", f"/usr/{directory}/python3.13/shutil.py", "eval")
+    assert eval(code, {"reader": _reader, "sys": sys}) is sys._getframe()
+
+
+def test_joblib_sets_the_number_of_inner_threads():
+    joblib = pytest.importorskip("joblib", reason="run tests/prepare/python to install it")
+    import mesh.joblib  # noqa: F401
+
+    with joblib.parallel_config("mesh", n_jobs=2, inner_max_num_threads=3, variables={"SCALE": "5"}):
+        assert joblib.Parallel()(joblib.delayed(os.getenv)(it) for it in ("OMP_NUM_THREADS", "SCALE")) == ["3", "5"]

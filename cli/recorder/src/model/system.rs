@@ -42,8 +42,15 @@ pub(crate) fn source_of(compiled: &Path) -> Option<PathBuf> {
 }
 
 /// Parts of the paths of installed scripts. They name generators and clocks whether a command uses them or not.
-const INSTALLED: &[&str] =
-    &["/site-packages/", "/node_modules/", "/lib/python", "/lib/perl", "/lib/ruby", "/.pyenv/"];
+const INSTALLED: &[&str] = &[
+    "/site-packages/",
+    "/node_modules/",
+    "/lib/python",
+    "/lib64/python",
+    "/lib/perl",
+    "/lib/ruby",
+    "/.pyenv/",
+];
 
 /// Beginnings of such paths.
 const OF_SYSTEM: &[&str] = &[

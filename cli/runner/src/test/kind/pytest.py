@@ -151,7 +151,7 @@ def reasons_for_one_piece(session, has_workers, has_junit):
                 yield f"{owner} may report on all of them (pytest_{name})"
     for name in ("configure", "sessionstart", "configure_node") if has_workers else ():
         for hook in getattr(config.hook, f"pytest_{name}").get_hookimpls():
-            is_own = "/lib/python" not in getattr(getattr(hook.function, "__code__", None), "co_filename", "/lib/python")
+            is_own = not is_of_installation(getattr(getattr(hook.function, "__code__", None), "co_filename", "/lib/python"))
             if is_own and (name == "configure_node" or ROLE_NAMES & names_in(hook.function)):
                 yield f"{os.path.relpath(hook.function.__code__.co_filename)} needs the controller of pytest-xdist (pytest_{name})"
 

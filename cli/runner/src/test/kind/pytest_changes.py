@@ -104,7 +104,7 @@ class ImportChanges:
 
         def exec_module(own: object, module: object) -> None:
             file, name = (str(vars(module).get(it)) for it in ("__file__", "__name__"))
-            if "/lib/python" in file:
+            if "/lib/python" in file or "/lib64/python" in file:
                 return execute(own, module)  # type: ignore[no-any-return]
             package = name.partition(".")[0] if self.running else file
             is_entered = self.running[-1:] != [package]

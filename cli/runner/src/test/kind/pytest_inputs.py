@@ -65,7 +65,7 @@ def narrow_inputs() -> None:
 
     def fill_cache(self: object) -> None:
         path = vars(self)["path"]
-        if "/lib/python" in path:
+        if "/lib/python" in path or "/lib64/python" in path:
             list_all(self)
         else:
             vars(self)["_path_cache"] = Names(path)

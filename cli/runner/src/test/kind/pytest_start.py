@@ -68,10 +68,15 @@ def beginning_of(module: object) -> "tuple[list[str] | None, bool]":
     return None if any(imported[first:]) else loaded, first < len(statements)
 
 
+def is_of_installation(file: str) -> bool:
+    """Returns true for a file of Python or of an installed package. Fedora and SUSE have these in lib64."""
+    return "/lib/python" in file or "/lib64/python" in file
+
+
 def is_installed(name: str) -> bool:
     """Returns true for a loaded module that is no part of the project."""
     # A project may put anything there, such as `None` to hide a package.
-    return "/lib/python" in str(getattr(sys.modules[name], "__dict__", {}).get("__file__", "/lib/python"))
+    return is_of_installation(str(getattr(sys.modules[name], "__dict__", {}).get("__file__", "/lib/python")))
 
 
 def common_imports(files: "list[dict[str, bool]]") -> "list[str]":
@@ -94,7 +99,7 @@ class StartEffects:
 
     def watched_getpid(self) -> int:
         # Libraries ask in order to notice copies. The project may take it for the id of its tests.
-        self.has_any |= "/lib/python" not in (file := sys._getframe(1).f_code.co_filename) and file[:1] != "<"
+        self.has_any |= not is_of_installation(file := sys._getframe(1).f_code.co_filename) and file[:1] != "<"
         return self.getpid()
 
     def on_event(self, event: str, arguments: "tuple[object, ...]") -> None:
@@ -111,7 +116,7 @@ class StartEffects:
 
     @staticmethod
     def is_standard(file: str) -> bool:
-        return file.startswith("<frozen") or "/lib/python" in file and "-packages/" not in file
+        return file.startswith("<frozen") or is_of_installation(file) and "-packages/" not in file
 
     def end(self) -> bool:
         """Returns true if the process can be copied."""
