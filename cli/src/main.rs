@@ -13,7 +13,7 @@ mod ui;
 mod views;
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use args::{
     Args, Command, ConfigCommand, ServiceCommand, StoreCommand, ThunkCommand, ToolchainCommand,
@@ -23,6 +23,7 @@ use commands::submissions;
 use config::home::with_store;
 use error::CliError;
 use mesh_runner::Stage;
+use mesh_store::privacy;
 use rustix::process::{Signal, set_parent_process_death_signal};
 
 fn main() -> std::process::ExitCode {
@@ -32,6 +33,7 @@ fn main() -> std::process::ExitCode {
     if let Some(code) = mesh_supervisor::run_helper_if_asked() {
         return code;
     }
+    privacy::read_settings_with(config::restrictions::read);
     if let Some(code) = tool_call::run_if_asked() {
         return code.into();
     }
@@ -112,6 +114,12 @@ fn words() -> Vec<OsString> {
 /// Changes to the directories that the command line names with `-C`.
 fn change_directory(args: &Args) -> Result<(), CliError> {
     let directories = args.directory.as_deref().into_iter().chain(args.command.directory());
+    // A link can lead out of a project. Only the shell and the command line know that way.
+    let is_here = |path: &PathBuf| path.canonicalize().ok() == std::env::current_dir().ok();
+    let mut spelled =
+        std::env::var_os("PWD").map(PathBuf::from).filter(is_here).unwrap_or_else(|| ".".into());
+    spelled.extend(directories.clone());
+    privacy::absorb(&spelled);
     directories.into_iter().try_for_each(|directory| {
         std::env::set_current_dir(directory).map_err(CliError::io(directory))
     })

@@ -5,6 +5,7 @@
 //!
 //! - **Objects** are files named after their SHA-256 (`sha256sum` checks them), and never modified.
 //! - **The log** has reductions, tombstones and pins, appended with checksums.
+//! - **Marks** name [the projects](privacy) from which files and results were made.
 //! - Everything else (index, stat cache, executable twins, materialised trees) is derived from
 //!   these, and may be deleted while no process is running.
 //!
@@ -39,6 +40,7 @@ mod fault;
 mod fault_tests;
 pub mod gc;
 mod memo;
+pub mod privacy;
 pub mod record_store;
 mod store;
 mod sys;

@@ -32,21 +32,9 @@ class Rule(NamedTuple):
     is_local: bool = False
     #: Secret values, each with the variable or file that has it.
     texts: tuple[tuple[bytes, str], ...] = ()
-    #: True if the project sends work to volunteers.
-    has_volunteers: bool = False
     #: Names of the variables that must stay, and of those that describe a terminal or a login.
     withheld: tuple[str, ...] = ()
     of_session: tuple[str, ...] = ()
-
-    def foreign_among(self, paths: Iterable[str], answers: dict[Any, Any]) -> str:
-        """Describes a file of another project, which volunteers must not get, or returns an empty text."""
-        for path in filter(os.path.isfile, paths) if self.has_volunteers else ():
-            key = ("foreign", os.getcwd(), os.path.dirname(os.path.realpath(path)))
-            if key not in answers:
-                answers[key] = _ask([path])["foreign"][0]
-            if answers[key]:
-                return Foreign(answers[key])
-        return ""
 
     def secret_in(self, content: bytes) -> str:
         """Returns the source of a secret that the content contains, or an empty text."""
@@ -88,6 +76,22 @@ def _ask(paths: Sequence[str]) -> Any:
     return json.loads(_program.output_of(["withheld", "--", *paths]))
 
 
+def foreign_among(paths: Iterable[str], answers: dict[Any, Any], kind: str = "foreign") -> str:
+    """Describes a file that its project keeps from the workers of this one, or returns an empty text.
+
+    The kind "restricted" is for installed software, which volunteers may get."""
+    all_paths = list(dict.fromkeys(paths))
+    known = answers.setdefault(("owners", os.getcwd()), {}) if all_paths else {}
+    new = [path for path in all_paths if path not in known]
+    for start in range(0, len(new), _program.NAMES_MAX):
+        some = new[start : start + _program.NAMES_MAX]
+        answer = _ask(some)
+        # A program of release 0.3.0 knows only the first kind.
+        reasons = zip(answer["foreign"], answer.get("restricted", [None] * len(some)))
+        known.update(zip(some, ({"foreign": one, "restricted": other} for one, other in reasons)))
+    return next((Foreign(known[path][kind]) for path in all_paths if known[path][kind]), "")
+
+
 def rule(sources: Iterable[str], answers: dict[Any, Any]) -> Rule:
     """Returns the rule for a function with code from these files. `answers` keeps those of `mesh` for later calls.
 
@@ -101,7 +105,7 @@ def rule(sources: Iterable[str], answers: dict[Any, Any]) -> Rule:
         secrets = tuple(it for it in texts if it[0] not in _vocabulary())
         # A program of release 0.2.0 does not tell, so that no variable leaves.
         names = (tuple(answer.get("withheld", os.environ)), tuple(answer.get("session", ())))
-        answers[key] = Rule(answer["local"], secrets, answer["volunteers"], *names)
+        answers[key] = Rule(answer["local"], secrets, *names)
     known: Rule = answers[key]
     return known
 

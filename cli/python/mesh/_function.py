@@ -168,14 +168,12 @@ class TravelFunction:
         #: Description of a secret that cannot be separated from the function, which keeps its calls on this machine.
         self.secret = self.rule.secret_of(getattr(function, "__qualname__", "the function"), self.content, sources)
         self.secret = self.secret or _disclosure.private_module(sources, origins, environments)
-        self.secret = self.secret or self.rule.foreign_among([*sources, *origins, *policy.files.values()], environments)
         around = _surroundings.of(read - {_worker.VARIABLE + name for name, _ in options.variables}, self.rule.withheld, self.rule.of_session)
         if around.left_out and not (options.local or self.rule.is_local):
             warnings.warn(f"a function goes through all variables, and mesh withholds {', '.join(around.left_out)}")
         elif around.left_out:
             around.variables.update({name: os.environ[name] for name in around.left_out})
         self.secret = self.secret or around.secret
-        self.is_local = options.local or self.rule.is_local or bool(self.secret)
         self.is_likely_chance = bool(LIKELY_CHANCE.search(self.content) or options.programs and options.memo != "always")
         place = (frozenset(wanted | others), tuple(sorted(local)), options.programs)
         environment = environments.get(place)
@@ -184,6 +182,13 @@ class TravelFunction:
             for path in environment.left_out:
                 warnings.warn(f"mesh does not send {path}, which is private; a function that needs it can get a mesh.File")
         environments[place] = environment
+        own = list(filter(os.path.isfile, [*sources, *origins, *policy.files.values()]))
+        # A name in the directory of a package has its owners, and saves a search of the directory.
+        installed = [os.path.join(it, "__init__.py") for it in environment.paths.values() if os.path.isdir(it)]
+        installed += filter(None, map(shutil.which, options.programs))
+        self.secret = self.secret or _disclosure.foreign_among([*own, *installed], environments, "restricted")
+        self.secret = self.secret or _disclosure.foreign_among(own, environments)
+        self.is_local = options.local or self.rule.is_local or bool(self.secret)
         self.environment = environment._replace(inputs={**environment.inputs, **around.inputs})
         self.files = dict(policy.files)
         limits: Dict[str, Any] = {}
@@ -318,7 +323,6 @@ def travel(
             secret = prepared.rule.secret_of("an argument", content)
             # Labels appear in messages.
             label = f"item {number}" if secret else label
-            secret = secret or prepared.rule.foreign_among(policy.files.values(), environments)
             used = (policy.files or no_files, policy.modules or no_modules)
             items.append(Item(node, hashlib.sha256(content).digest(), *used, label, secret))
             modules |= policy.modules
@@ -327,6 +331,8 @@ def travel(
         definitions += unknown.values()
         definitions.sort(key=lambda item: (item.__module__, item.__qualname__))
         prepared = TravelFunction(function, options, definitions, environments=environments)
+    if _disclosure.foreign_among((path for item in items for path in item.files.values()), environments):
+        items = [it._replace(secret=it.secret or _disclosure.foreign_among(it.files.values(), environments)) for it in items]
     if not modules <= prepared.modules:
         prepared = prepared.again(modules)
     learned = notes().known(f"modules {prepared.key}")

@@ -13,6 +13,7 @@ use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
 use mesh_protocol::name::Digest;
 use mesh_protocol::thunk::{OutputObject, Usage};
+use mesh_store::privacy::{Inquiry, Owners};
 use mesh_store::{BuildError, Store};
 use parking_lot::Mutex;
 use tempfile::SpooledTempFile;
@@ -21,14 +22,16 @@ use tokio::time::Instant;
 
 use crate::formats::report::Report;
 use crate::model::command::RecordedCommand;
-use crate::model::footprint::Footprint;
+use crate::model::footprint::{Footprint, Use};
 use crate::model::ground::{Finding, Ground};
 use crate::model::manifest::Manifest;
 use crate::model::nondeterminism::Nondeterminism;
+use crate::model::observation::Observation;
 use crate::model::only_here::OnlyHere;
 use crate::model::uncacheable::Uncacheable;
 use crate::model::unshared::{Unshareable, Unshared};
 use crate::observe::changes::collect_changes;
+use crate::observe::flows::{Flows, mark_unwatched, takes_marks};
 use crate::observe::host::{Host, input_of};
 use crate::observe::options::{RecordOptions, RecordingPlan, Role};
 use crate::observe::output::{Kept, print};
@@ -120,9 +123,36 @@ impl Recorder {
     ) -> Lookup<'a> {
         let team = self.team.as_ref().filter(|_| !options.is_test());
         let shared = team.map(|team| {
+            let owners = self.host.as_ref().map(|it| it.owners()).unwrap_or_default();
+            self.store.privacy().inquiry().check(&owners, false).map_err(Unshareable::of_error)?;
             SharedCommand::new(team, command, &options.plan(&self.store), self.input())
         });
         Lookup { command, keys, options, shared }
+    }
+
+    fn owners(&self, inquiry: &mut Inquiry, command: &RecordedCommand) -> Owners {
+        let mut owners = command.owners(inquiry);
+        self.host.iter().for_each(|host| _ = owners.add(&host.owners()));
+        owners
+    }
+
+    /// Passes the owners of what a command has read to its files, before they are written without a run.
+    fn pass_owners(&self, command: &RecordedCommand, manifest: &Manifest) {
+        let mut inquiry = self.store.privacy().inquiry();
+        let mut owners = self.owners(&mut inquiry, command);
+        let all = manifest.all_observed(&self.store);
+        for (path, seen) in &all.as_ref().unwrap_or(&manifest.observed).seen {
+            if seen.use_made() == Use::Read || matches!(seen, Observation::Link(_)) {
+                owners.add(&inquiry.of_path(path.as_ref()));
+            }
+        }
+        let owners = inquiry.restricted(owners);
+        self.store.privacy().note_use(&owners);
+        let files = manifest
+            .changes
+            .iter()
+            .filter(|(path, change)| change.content().is_some() && takes_marks(path.as_ref()));
+        files.for_each(|(path, _)| inquiry.mark(path.as_ref(), &owners));
     }
 
     fn call<'a>(&'a self, lookup: &Lookup<'a>) -> Call<'a> {
@@ -188,9 +218,20 @@ impl Recorder {
             && Probe::suits(&command.words, &command.directory, &command.environment);
         // Without the probe, Python is a program like any other.
         let probe = is_probed.then(|| Probe::install(&self.home).ok()).flatten();
+        let mut inquiry = self.store.privacy().inquiry();
+        let mut owners = self.owners(&mut inquiry, &command);
+        if !is_watched {
+            owners = mark_unwatched(&mut inquiry, &command.directory, &command.words, owners);
+        }
+        let flows = Flows::new(self.store.privacy(), owners);
         let signals = Signals::listen()?;
-        let (recording, child) =
-            Recording::start(&self.store, self.host.as_ref(), &command, (plan, probe), foreign)?;
+        let (recording, child) = Recording::start(
+            &self.store,
+            self.host.as_ref(),
+            &command,
+            (plan, probe, flows),
+            foreign,
+        )?;
         let stopped = self.is_stopped.subscribe();
         let Exit { status, was_signalled, cpu_time } =
             run_until(child, signals, options.timeout, plan, stopped).await?;
@@ -296,6 +337,7 @@ impl Recorder {
         let Some((manifest, source)) = found else { return Ok(None) };
         // From now on, a signal does not end this process in the middle of a file.
         let _signals = Signals::listen()?;
+        self.pass_owners(lookup.command, &manifest);
         // If that is impossible, the command itself shows why.
         if repeat_changes(&manifest.changes, &self.store, self.host.as_deref()).is_err() {
             return Ok(None);
@@ -451,8 +493,8 @@ impl Recorder {
         (command, is_test): (&RecordedCommand, bool),
         written: &[std::ffi::OsString],
     ) -> Result<(), OnlyHere> {
-        let sharing =
-            Sharing::new(&command.directory, &[], Arc::default()).for_command(command, is_test);
+        let sharing = Sharing::new(&self.store, &command.directory, &[], Arc::default())
+            .for_command(command, is_test);
         let writable = written.iter().map(PathBuf::from).collect();
         check_changes(Report::read(&self.store, report)?.changes, &sharing, &writable, is_test)
             .map(drop)
@@ -497,6 +539,7 @@ impl Recorder {
         }
         let mut manifest =
             Manifest::new(&self.store, report.observed, report.changes, streams, (None, 0), usage)?;
+        self.pass_owners(source, &manifest);
         if let Err(error) = repeat_changes(&manifest.changes, &self.store, self.host.as_deref()) {
             // The command itself shows why.
             return Ok(Err(OnlyHere::of_error(error)));

@@ -129,7 +129,9 @@ impl Session {
         if let Some(elsewhere) = &elsewhere {
             parts.events = parts.events.and(elsewhere.follower());
         }
-        Self { driver: Driver::open(parts), reporter, elsewhere }
+        let driver = Driver::open(parts);
+        driver.set_audience(options.audience).await;
+        Self { driver, reporter, elsewhere }
     }
 
     /// Hands over a thunk or a command. A command has its turn from now on, even before its result is awaited.

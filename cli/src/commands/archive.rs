@@ -56,7 +56,7 @@ pub(crate) fn save(store: &Store, args: &SaveArgs) -> Result<(), CliError> {
 fn choose(store: &Store, bytes_max: u64) -> Result<(Vec<Saved>, BTreeSet<RunMark>), CliError> {
     let mut all = Vec::new();
     store.for_each_reduction(&mut |it| {
-        let is_shared = it.executor != Reduction::PRIVATE && it.unconfirmed_by().is_none();
+        let is_shared = store.readers_of(&it).is_some() && it.unconfirmed_by().is_none();
         let used = it.values().map(|name| last_use(store, name.digest())).min().flatten();
         let is_of_thunk = !is_name_of_results(it.thunk) && !is_of_command(&it);
         all.extend(used.filter(|_| is_shared && is_of_thunk).map(|used| (used, it)));

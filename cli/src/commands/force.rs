@@ -45,6 +45,7 @@ struct ForceContext {
 
 pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
     let settings = BuildSettings::of(&Config::of_project()?, args.into());
+    settings.send.obey();
     let console = session::console(&args.work, &settings, None)?;
     console.account().list_in(home::directory()?);
     let runtime = runtime::start()?;
@@ -59,6 +60,7 @@ pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
         context.check_reliance().and(done)
     });
     console.finish();
+    super::withheld::note_refusals(store, &console);
     let code = done.as_ref().map_or_else(CliError::code, |()| exit::SUCCESS);
     console.sum_up(&console.account().finish(store, code)?, code);
     done

@@ -29,6 +29,11 @@ pub(crate) fn run(store: &Store, args: &GetArgs) -> Result<(), CliError> {
             read.map_err(CliError::io(&args.path))? == 8 && first == Tree::FORMAT.magic
         }
     };
+    let owners = store.privacy().of_object(name.digest());
+    match is_stream(&args.path) {
+        true => store.privacy().note_use(&owners),
+        false => store.privacy().inquiry().mark(&args.path, &owners),
+    }
     if is_tree {
         if is_stream(&args.path) {
             let text = format!("{name} is a directory, which cannot be written to standard output");

@@ -23,10 +23,16 @@ pub(super) fn is_stdin(path: &Path) -> bool {
 /// Opens a file, or standard input for `-`. That is not opened again, which fails for a socket and
 /// for a pipe of another user.
 pub(super) fn open(path: &Path) -> Result<File, CliError> {
+    absorb(path);
     match is_stdin(path) {
         true => io::stdin().as_fd().try_clone_to_owned().map(File::from).map_err(failed(path)),
         false => File::open(path).map_err(failed(path)),
     }
+}
+
+/// Passes the restrictions of a source to all work of this process.
+pub(super) fn absorb(path: &Path) {
+    mesh_store::privacy::absorb(if is_stdin(path) { "/proc/self/fd/0".as_ref() } else { path });
 }
 
 /// Returns a function that converts an error of reading what [`open`] returned.

@@ -81,6 +81,7 @@ pub(super) fn options(
     line: impl Hash,
 ) -> Result<(SessionOptions, Account), CliError> {
     let settings = BuildSettings::of(&Config::of_project()?, (&args.work).into());
+    settings.send.obey();
     let (is_local, is_remote_only) =
         (settings.keeps_commands(&args.work), settings.slots.value == 0);
     if is_local && is_remote_only {

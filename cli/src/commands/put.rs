@@ -18,10 +18,16 @@ use crate::ui::stderr;
 pub(crate) fn run(store: &Store, args: &PutArgs) -> Result<(), CliError> {
     let settings = SendSettings::of(&Config::of_project()?);
     let rule = Some(settings.rule(&VariableArgs::default())?).filter(|_| !args.private);
-    let mut names = Vec::new();
+    let (mut names, mut inquiry) = (Vec::new(), store.privacy().inquiry());
     let put = args.paths.iter().try_for_each(|path| {
         let name = put(store, path, rule.as_ref())?;
-        names.push(name.digest());
+        let owners = match input::is_stdin(path) {
+            true => inquiry.of_process(),
+            false => inquiry.of_all_at(path),
+        };
+        let owners = inquiry.restricted(owners);
+        store.privacy().mark_object(name.digest(), &owners);
+        names.extend((!inquiry.restriction(&owners).is_local()).then(|| name.digest()));
         if args.pin {
             store.pin(name.digest(), &path.to_string_lossy())?;
         }

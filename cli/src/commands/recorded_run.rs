@@ -19,6 +19,8 @@ use crate::views::{Account, closing};
 
 pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
     let settings = BuildSettings::of(&Config::of_project()?, args.into());
+    settings.send.obey();
+    super::input::absorb("-".as_ref());
     let directory = std::env::current_dir().unwrap_or_else(|_| ".".into());
     let mut command = RecordedCommand::new(args.command.clone(), directory);
     command.compares_times = args.times;

@@ -58,13 +58,15 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
         });
     }
     let mut settings = BuildSettings::of(&Config::of_project()?, args.into());
+    settings.send.obey();
     let console = session::console(&args.work, &settings, Some(&args.command))?;
     let events = console.events();
     let planning = events.planning();
     let planned = plan(&args.declared, &args.command, store)?;
     let thunk = put(store, &planned, |note| console.note(note))?;
     if !settings.local.value
-        && let Some(reason) = withheld::of_sandbox(&args.declared, &planned, &settings.send)?
+        && let Some(reason) =
+            withheld::of_sandbox(store, &args.declared, (thunk, &planned), &settings.send)?
     {
         console.note(format_args!("the command runs on this machine: {reason}"));
         settings.local.value = true;
@@ -85,6 +87,14 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
     let is_unconfirmed = store.accepts_unconfirmed()
         && result.run.exit == Exit::Code(0)
         && store.find_recorded(thunk)?.is_none_or(|it| it.unconfirmed_by().is_some());
+    let owners = store.owners_of_step(thunk, None);
+    for output in &planned.outputs {
+        result
+            .outputs
+            .get(&output.tag)
+            .iter()
+            .for_each(|it| store.own_output(it, &output.path, &owners));
+    }
     let written =
         write_outputs(&OutputWriter::new(store, &planned.thunk, umask), &planned, &result);
     let is_cut = [result.run.stdout, result.run.stderr].into_iter().any(is_cut);
@@ -143,6 +153,9 @@ pub(super) fn put(
 ) -> Result<ThunkName, CliError> {
     let (thunk, bytes) = planned.thunk.encode().map_err(|e| CliError::new(exit::DATA, e))?;
     store.put_bytes(&bytes)?;
+    let mut inquiry = store.privacy().inquiry();
+    let owners = inquiry.of_process();
+    store.own_step(&mut inquiry, (thunk, &planned.thunk), owners);
     for UndeclaredPath { variable, path } in &planned.undeclared_paths {
         note(format!(
             "{variable} names {path}, which the command cannot see; add it with -i {path}"
@@ -284,6 +297,7 @@ fn stdin(store: &Store, path: &Path) -> Result<ValueName, CliError> {
     if super::input::is_stdin(path) {
         return super::input::store_stdin(store);
     }
+    super::input::absorb(path);
     Ok(store.name_file(path)?.name)
 }
 

@@ -47,7 +47,12 @@ pub(crate) fn create(args: &ThunkCreateArgs) -> Result<(), CliError> {
 /// Lets members that know the names of these objects find them. The names themselves are not
 /// published, because the thunk may yet be forced with `--local`.
 fn publish_markers(store: &Store, objects: &[Digest]) -> Result<(), CliError> {
-    if SendSettings::of(&Config::of_project()?).local.value {
+    let mut inquiry = store.privacy().inquiry();
+    let owners = inquiry.of_process();
+    objects.iter().for_each(|object| store.privacy().mark_object(*object, &owners));
+    if SendSettings::of(&Config::of_project()?).local.value
+        || inquiry.restriction(&owners).is_local()
+    {
         return Ok(());
     }
     let markers = objects.iter().map(|object| store.put_bytes(&marker(*object)));

@@ -4,16 +4,19 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use mesh_frontend::{PlannedCommand, other_project_at_or_below};
+use mesh_frontend::PlannedCommand;
 use mesh_protocol::disclosure::{self, Rule, Withheld};
+use mesh_protocol::name::ThunkName;
 use mesh_recorder::{private_files, root_of};
-use mesh_store::files;
+use mesh_store::privacy::Privacy;
+use mesh_store::{Store, files};
 use serde_json::json;
 
 use super::print_line;
 use crate::args::{SandboxArgs, VariableArgs, WithheldArgs};
-use crate::config::{BuildFlags, BuildSettings, Config, SendSettings};
+use crate::config::{BuildFlags, BuildSettings, Config, SendSettings, home};
 use crate::error::CliError;
+use crate::ui::BuildConsole;
 
 /// Minimum length of a value that is looked for in other data. Shorter ones occur by chance.
 const TEXT_CHARS_MIN: usize = 6;
@@ -21,9 +24,28 @@ const TEXT_CHARS_MIN: usize = 6;
 /// Maximum size of a file of variables.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Returns the reason why a command in a sandbox cannot leave this machine: a private file in one of its directories,
-/// or a secret in an argument. Its variables are an exact list already.
+/// Names the projects whose steps had to run on this machine.
+pub(super) fn note_refusals(store: &Store, console: &BuildConsole) {
+    for refusal in store.privacy().take_refusals() {
+        console.note(format_args!("some steps ran on this machine: {refusal}"));
+    }
+}
+
+/// Returns the reason why a command in a sandbox cannot leave this machine.
 pub(super) fn of_sandbox(
+    store: &Store,
+    args: &SandboxArgs,
+    (name, planned): (ThunkName, &PlannedCommand),
+    settings: &SendSettings,
+) -> Result<Option<String>, CliError> {
+    match store.check_step(name, Some(&planned.thunk)) {
+        Ok(()) => Ok(secret_of(args, planned, settings)?.map(|it| it.to_string())),
+        Err(refusal) => Ok(Some(refusal.to_string())),
+    }
+}
+
+/// Finds a private file in one of its directories, or a secret in an argument. Its variables are an exact list already.
+fn secret_of(
     args: &SandboxArgs,
     planned: &PlannedCommand,
     settings: &SendSettings,
@@ -40,9 +62,6 @@ pub(super) fn of_sandbox(
     let added = entries.filter_map(|it| Path::new(it.trim_end_matches("/*")).canonicalize().ok());
     let added = added.filter(|place| spec.inputs.keys().any(|it| Path::new(it.as_str()) == place));
     let places = Vec::from_iter(added.chain(named.clone()));
-    if let Some(reason) = places.iter().find_map(|place| of_other_project(place, &rule)) {
-        return Ok(Some(reason));
-    }
     for directory in places.into_iter().filter(|place| place.is_dir()) {
         let found = private_files::below(&directory, &rule).map_err(CliError::io(&directory))?;
         if let Some(file) = found.into_iter().find(|file| !named.contains(file)) {
@@ -50,12 +69,6 @@ pub(super) fn of_sandbox(
         }
     }
     Ok(None)
-}
-
-/// Returns the reason why a file or directory must not go to the volunteers of this project, if it has any.
-fn of_other_project(place: &Path, rule: &Rule) -> Option<Withheld> {
-    let place = place.canonicalize().ok().filter(|_| rule.audience.has_volunteers)?;
-    other_project_at_or_below(&place, &rule.audience.project).map(Withheld::Project)
 }
 
 pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
@@ -72,6 +85,7 @@ pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
             directories.extend(path.parent().map(Path::to_owned));
         }
     }
+    directories.dedup();
     let mut texts = BTreeMap::new();
     let near = directories.iter().flat_map(|directory| files_of_variables(directory));
     for file in near.chain(private.iter().filter(|it| has_variables(it)).cloned()) {
@@ -93,7 +107,19 @@ pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
     }
     texts.retain(|text, _| text.len() >= TEXT_CHARS_MIN);
     let texts = texts.into_iter().map(|(text, source)| json!({ "text": text, "source": source }));
-    let foreign = args.paths.iter().map(|path| Some(of_other_project(path, &rule)?.to_string()));
+    settings.send.obey();
+    let mut inquiry = Privacy::of_store(&home::directory()?.join("store")).inquiry();
+    let (restricted, foreign): (Vec<_>, Vec<_>) = args
+        .paths
+        .iter()
+        .map(|path| {
+            let mut owners = inquiry.of_all_at(path);
+            owners.add(&inquiry.of_process());
+            [false, true]
+                .map(|is_public| inquiry.check(&owners, is_public).err().map(|it| it.to_string()))
+                .into()
+        })
+        .unzip();
     let names = |selects: &dyn Fn(&OsStr, &OsStr) -> bool| {
         let selected = std::env::vars_os().filter(|(name, value)| selects(name, value));
         Vec::from_iter(selected.map(|(name, _)| name.to_string_lossy().into_owned()))
@@ -101,7 +127,8 @@ pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
     print_line(json!({
         "local": settings.local.value,
         "volunteers": rule.audience.has_volunteers,
-        "foreign": Vec::from_iter(foreign),
+        "foreign": foreign,
+        "restricted": restricted,
         "texts": Vec::from_iter(texts),
         "withheld": names(&|name, value| rule.check(name, value).is_err()),
         "session": names(&|name, _| disclosure::is_of_session(&name.to_string_lossy()) && !rule.is_named(name)),

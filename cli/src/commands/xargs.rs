@@ -85,6 +85,9 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
         View { args, line: JobLine::new(verbosity), begin: Instant::now(), percent: None };
     let ended = runtime.block_on(xargs.execute((&mut runner, stage), model, log, &mut view));
     view.line.close();
+    for path in args.results.iter().chain(&args.joblog) {
+        store.privacy().inquiry().mark(path, &store.privacy().used());
+    }
     warn();
     let code = ended.map(|counts| {
         runner.signalled.unwrap_or(match (args.halt, counts.first_failure) {

@@ -49,6 +49,7 @@ impl Config {
             self.keys.send.add_project(self.project.send.clone());
             self.keys.build.add_project(self.project.build.clone());
         }
+        self = self.restricted_by(directory);
         self.keys.send.env = variables::exact_list()?.or(self.keys.send.env);
         Ok(self)
     }

@@ -19,6 +19,7 @@ pub(crate) mod home;
 mod page;
 mod project;
 mod remembered;
+pub(crate) mod restrictions;
 pub(crate) mod running;
 mod section;
 mod send;

@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use mesh_frontend::PROJECT_FILE;
-use mesh_protocol::disclosure::{Audience, TeamRule};
+use mesh_protocol::disclosure::{Audience, Restriction, TeamRule};
 use serde::Deserialize;
 
 use super::section::Keys;
@@ -41,11 +41,14 @@ fn find_above(directory: &Path) -> Option<PathBuf> {
 pub(super) struct Project {
     pub(super) build: BuildKeys,
     pub(super) send: SendKeys,
-    team: TeamKeys,
-    workers: WorkerKeys,
+    pub(super) team: TeamKeys,
+    pub(super) workers: WorkerKeys,
     /// Directory of the file, without links.
     #[serde(skip)]
     pub(super) root: PathBuf,
+    /// Its restriction, and those of other projects that were added to its keys.
+    #[serde(skip)]
+    pub(super) obeyed: Restriction,
 }
 
 impl Project {
@@ -60,13 +63,15 @@ impl Project {
         }
         let root = file.with_file_name(".").canonicalize().map_err(CliError::io(file))?;
         send.resolve_paths(file);
-        Ok(Self {
+        let project = Self {
             build: build.of_project(),
             send: send.of_project(),
             team: team.of_project(),
             workers: workers.of_project(),
             root,
-        })
+            obeyed: Restriction::default(),
+        };
+        Ok(Self { obeyed: project.restriction(), ..project })
     }
 
     pub(super) fn settings(&self) -> ProjectSettings {
@@ -74,6 +79,7 @@ impl Project {
             team: TeamSettings::resolve(&self.team),
             workers: WorkerSettings::resolve(&self.workers),
             root: self.root.clone(),
+            obeyed: self.obeyed.clone(),
         }
     }
 }
@@ -116,6 +122,7 @@ impl BuildKeys {
 pub(crate) struct ProjectSettings {
     team: TeamSettings,
     workers: WorkerSettings,
+    pub(super) obeyed: Restriction,
     root: PathBuf,
 }
 

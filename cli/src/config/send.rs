@@ -48,6 +48,11 @@ impl SendSettings {
         self.project.audience()
     }
 
+    /// Declares that all work of this process has these settings. Without that, all restricted files stay here.
+    pub(crate) fn obey(&self) {
+        mesh_store::privacy::obey(self.project.obeyed.clone(), self.audience());
+    }
+
     /// Returns the rule for watched commands, which has the team of the project. With `is_local`, they share no result.
     pub(crate) fn watched_rule(
         &self,

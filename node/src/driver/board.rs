@@ -117,6 +117,10 @@ impl Board {
         self.query(Offloader::recall_deadline).map(|due| self.instant(due))
     }
 
+    pub(super) fn withhold(&self, id: WorkId) {
+        self.state.lock().machine.withhold(id);
+    }
+
     pub(super) fn new_id(&self) -> WorkId {
         let mut state = self.state.lock();
         state.next_id += 1;

@@ -17,6 +17,7 @@ use mesh_store::{Store, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::executors::{Executors, Report};
+use super::gate::Gate;
 use super::link::{FromNode, NodeLink};
 use super::own_runs::{OwnRuns, Ran};
 use super::restore::{find_available, restore};
@@ -52,14 +53,14 @@ pub(super) struct DriverLoop {
     /// Number of this machine's cores that thunks may use.
     slots: u32,
     pub(super) load: watch::Sender<Load>,
-    /// Executor in the results of this process's engine.
-    executor: &'static str,
+    gate: Gate,
 }
 
 impl DriverLoop {
     pub(super) fn new(parts: DriverParts, board: Arc<Board>) -> Self {
         let node = parts.node.map(|session| NodeLink::new(session.client));
         let engine = parts.engine.map(OwnRuns::new);
+        let gate = Gate::new(engine.is_some().then(|| parts.store.clone()), parts.is_private);
         let mut new = Self {
             store: parts.store,
             force: Force::new(parts.policy),
@@ -74,7 +75,7 @@ impl DriverLoop {
             first: None,
             slots: 0,
             load: watch::Sender::new(Load::default()),
-            executor: if parts.is_private { Reduction::PRIVATE } else { Reduction::LOCAL },
+            gate,
         };
         new.set_slots(parts.slots);
         new
@@ -144,6 +145,11 @@ impl DriverLoop {
     }
 
     fn end(&mut self, run: RunId, end: Result<Outputs, Failure>) {
+        if let (Some(name), Ok(outputs)) = (self.executors.name_of(run), &end)
+            && !self.commands.contains_key(&name)
+        {
+            self.gate.on_result(name, outputs);
+        }
         self.executors.settle(run);
         self.apply(Input::Ended(run, end));
     }
@@ -164,6 +170,7 @@ impl DriverLoop {
         match request {
             DriverRequest::Add(name, thunk) => {
                 self.retain(name, &thunk);
+                self.gate.add(name, &thunk);
                 self.apply(Input::Thunk(name, thunk));
             }
             DriverRequest::Outputs(policy) => {
@@ -173,6 +180,7 @@ impl DriverLoop {
             DriverRequest::Relocate(name, it) => self.apply(Input::Relocatable(name, it)),
             DriverRequest::Reopen(name) => self.apply(Input::Reopen(name)),
             DriverRequest::AskFirst(member) => self.first = Some(member),
+            DriverRequest::Audience(audience) => self.gate.audience = *audience,
             DriverRequest::Prefetch(thunk) => drop(self.query_memo(thunk)),
             DriverRequest::Slots(slots) => self.set_slots(slots),
             DriverRequest::Withdraw(thunk) => self.executors.withdraw(thunk),
@@ -203,7 +211,9 @@ impl DriverLoop {
     fn on_ran(&mut self, (run, name, end): Ran) {
         let recorded = in_place(|| {
             let reduction = match &end {
-                Ok(outcome) => outcome::to_reduction(&self.store, name, outcome, self.executor)?,
+                Ok(outcome) => {
+                    outcome::to_reduction(&self.store, name, outcome, self.gate.executor(name))?
+                }
                 Err(error) => return Err(outcome::failure(error)),
             };
             match self.store.record(&reduction) {
@@ -243,10 +253,12 @@ impl DriverLoop {
             }
             Effect::Start { run, name, thunk, level, .. } => {
                 let command = self.commands.get(&name).copied();
-                if command.is_none() && self.executor != Reduction::PRIVATE {
+                // The recorder checks each file of a command.
+                let is_withheld = command.is_none() && !self.gate.admit(name, &thunk);
+                if command.is_none() && self.gate.executor(name) != Reduction::PRIVATE {
                     self.executors.send(LeasingRequest::Share(name));
                 }
-                self.executors.start(run, (name, thunk), level, command);
+                self.executors.start(run, (name, thunk), level, command, is_withheld);
             }
             Effect::Levels(levels) => self.executors.send(LeasingRequest::Levels(levels)),
             Effect::Stop(run) => self.executors.settle(run),
@@ -272,7 +284,7 @@ impl DriverLoop {
         None
     }
 
-    fn on_graph_event(&self, event: ThunkEvent) {
+    fn on_graph_event(&mut self, event: ThunkEvent) {
         match event {
             // A command has events of its own.
             ThunkEvent::Needed(name)
@@ -283,7 +295,10 @@ impl DriverLoop {
             {
                 return;
             }
-            ThunkEvent::Substituted(name, by) => self.forget_variant(name, by),
+            ThunkEvent::Substituted(name, by) => {
+                self.gate.add_variant(name, by);
+                self.forget_variant(name, by);
+            }
             ThunkEvent::Reused(thunk) => {
                 if let Ok(Some(known)) = in_place(|| self.store.find_recorded(thunk)) {
                     let executor = known.executor.clone();
@@ -298,7 +313,9 @@ impl DriverLoop {
     /// Returns the outputs of a thunk if the memo has them, and asks other members otherwise.
     fn query_memo(&mut self, name: ThunkName) -> Option<Outputs> {
         let known = self.find_outputs(name);
-        if known.is_none() && !self.is_forgotten(name) {
+        known.iter().for_each(|outputs| self.gate.on_outputs(name, outputs));
+        let may_ask = || self.commands.contains_key(&name) || self.gate.may_look_up(name);
+        if known.is_none() && self.executors.has_node() && !self.is_forgotten(name) && may_ask() {
             // The answer may arrive at any time. The node waits for it only briefly.
             self.executors.send(LeasingRequest::LookUp(name, self.first));
         }

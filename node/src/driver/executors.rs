@@ -37,6 +37,8 @@ pub(super) struct Executors {
     by_run: BTreeMap<RunId, WorkId>,
     by_name: BTreeMap<ThunkName, WorkId>,
     reports: VecDeque<Report>,
+    /// Last load of the node, and the last one of this machine that was reported.
+    loads: (Load, Load),
 }
 
 struct Run {
@@ -60,8 +62,8 @@ impl Executors {
         if node.is_none() {
             board.apply(Input::Alone);
         }
-        let (runs, by_run, by_name, reports) = Default::default();
-        Self { board, events, engine, node, runs, by_run, by_name, reports }
+        let (runs, by_run, by_name, reports, loads) = Default::default();
+        Self { board, events, engine, node, runs, by_run, by_name, reports, loads }
     }
 
     pub(super) fn has_node(&self) -> bool {
@@ -75,13 +77,14 @@ impl Executors {
         }
     }
 
-    /// Adds the run of a thunk, which may be that of an offered command.
+    /// Adds the run of a thunk, which may be that of an offered command. The node never gets a withheld one.
     pub(super) fn start(
         &mut self,
         run: RunId,
         (name, thunk): (ThunkName, Arc<Thunk>),
         level: Level,
         command: Option<WorkId>,
+        is_withheld: bool,
     ) {
         let id = command.unwrap_or_else(|| self.board.new_id());
         // The caller of a command may have given up an earlier offer.
@@ -89,12 +92,17 @@ impl Executors {
             self.fail(earlier.run, Failure::of_machine("it was offered again"));
         }
         let has_devices = !thunk.spec().limits.devices.is_empty();
+        let withheld = (is_withheld && self.has_node()).then(|| Arc::clone(&thunk));
         let new =
             Run { run, name, thunk, level, is_at_node: false, has_started: false, failure: None };
         self.runs.insert(id, new);
         self.by_run.insert(run, id);
         self.by_name.insert(name, id);
         self.events.emit(&Event::Ready(name));
+        if let Some(thunk) = withheld {
+            self.board.withhold(id);
+            return self.reports.push_back(Report::Recalled(run, thunk));
+        }
         if command.is_none() {
             return self.apply(Input::Submit(id, Need::Thunk { has_devices }));
         }
@@ -107,6 +115,10 @@ impl Executors {
         if let Some(id) = self.by_run.get(&run) {
             self.apply(Input::Fetched(*id));
         }
+    }
+
+    pub(super) fn name_of(&self, run: RunId) -> Option<ThunkName> {
+        Some(self.runs.get(self.by_run.get(&run)?)?.name)
     }
 
     /// Forgets a run, and stops it if it has not ended.
@@ -165,6 +177,10 @@ impl Executors {
         let (effects, lent) = self.board.take_effects();
         effects.into_iter().for_each(|effect| self.perform(effect));
         self.node.iter_mut().for_each(|node| node.lend(lent));
+        let load = self.board.query(|it| own_load(it, self.loads.0));
+        if self.has_node() && std::mem::replace(&mut self.loads.1, load) != load {
+            self.reports.push_back(Report::Node(FromNode::Load(load)));
+        }
     }
 
     fn perform(&mut self, effect: Effect) {
@@ -216,7 +232,10 @@ impl Executors {
     fn on_news(&mut self, news: FromNode) {
         let news = match news {
             FromNode::Message(message) => self.on_message(message).map(FromNode::Message),
-            FromNode::Load(load) => Some(FromNode::Load(self.board.query(|it| own_load(it, load)))),
+            FromNode::Load(load) => {
+                self.loads.0 = load;
+                None
+            }
             FromNode::Ended => Some(news),
         };
         self.reports.extend(news.map(Report::Node));
@@ -291,5 +310,9 @@ fn own_load(machine: &Offloader, node: Load) -> Load {
     let running = u32::try_from(machine.recalled_running()).unwrap_or(u32::MAX);
     // Thunks for other members neither use nor want slots of this machine.
     let node = if machine.lends_to_thunks() { node } else { Load::default() };
-    Load { running: node.running.saturating_add(running), ..node }
+    let waiting = u32::try_from(machine.withheld_waiting()).unwrap_or(u32::MAX);
+    Load {
+        running: node.running.saturating_add(running),
+        wanted: node.wanted.saturating_add(waiting),
+    }
 }

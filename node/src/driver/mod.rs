@@ -6,6 +6,7 @@
 mod board;
 mod event_loop;
 mod executors;
+mod gate;
 mod kept;
 mod link;
 mod own_runs;
@@ -18,6 +19,7 @@ mod tests;
 use std::sync::Arc;
 
 use mesh_events::Events;
+use mesh_protocol::disclosure::Audience;
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::peer::PeerId;
@@ -126,6 +128,7 @@ enum DriverRequest {
     Reopen(ThunkName),
     Demand(OutputRef, oneshot::Sender<Answer>),
     AskFirst(PeerId),
+    Audience(Box<Audience>),
     Prefetch(ThunkName),
     Slots(u32),
     Outputs(OutputPolicy),
@@ -219,6 +222,12 @@ impl Driver {
     /// Copies the result of a thunk from other members into the memo, in the background.
     pub(crate) async fn prefetch(&self, thunk: ThunkName) {
         self.send(DriverRequest::Prefetch(thunk)).await;
+    }
+
+    /// Names the members to which the node leases, so that volunteers get no file of another project. Call it before the
+    /// first demand.
+    pub async fn set_audience(&self, audience: Audience) {
+        self.send(DriverRequest::Audience(Box::new(audience))).await;
     }
 
     /// Sets the number of cores that may be in use.

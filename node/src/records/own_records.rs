@@ -41,9 +41,9 @@ pub(super) fn all_keys(store: &Store) -> Result<Vec<RecordKey>, StoreError> {
     Ok(all)
 }
 
-/// Returns the result of a thunk, unless the user has kept it on this machine.
+/// Returns the result of a thunk, unless it has to stay on this machine.
 fn shared_reduction(store: &Store, thunk: ThunkName) -> Result<Option<Arc<Reduction>>, StoreError> {
-    Ok(store.find_reduction(thunk)?.filter(|it| it.executor != Reduction::PRIVATE))
+    Ok(store.find_reduction(thunk)?.filter(|it| store.readers_of(it).is_some()))
 }
 
 /// Returns true if the store has the object. Unlike [`Store::contains`], this does not count as a
@@ -72,7 +72,8 @@ impl RecordsState {
             RecordKey::Reduction(thunk) => Fact::Reduced(Box::new(self.own_reduction(thunk)?)),
             RecordKey::Provider(digest) => Fact::Provides(digest),
         };
-        if matches!(fact, Fact::Provides(digest) if !has(&self.store, digest)) {
+        if matches!(fact, Fact::Provides(digest) if !has(&self.store, digest) || !self.store.privacy().may_announce(digest))
+        {
             return None;
         }
         let made_s = now_s();

@@ -15,6 +15,7 @@
 
 mod audience;
 mod files;
+mod restriction;
 mod secrets;
 mod session;
 mod team;
@@ -32,6 +33,7 @@ pub use self::audience::{Audience, Readers, names_member};
 pub use self::files::{
     assignments, has_credentials, is_closed, is_private, is_secret_name, may_have_credentials,
 };
+pub use self::restriction::Restriction;
 use self::secrets::is_distinctive;
 pub use self::secrets::is_secret;
 pub use self::session::{is_of_session, leads_to_service};

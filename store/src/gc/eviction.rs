@@ -127,6 +127,7 @@ impl Store {
             self.note_usage(report.kept_bytes, added_before)?;
             if report.removed > 0 {
                 self.compact_memo()?;
+                self.sweep_marks()?;
                 self.remove_large_caches(options.quota_bytes)?;
             }
         }

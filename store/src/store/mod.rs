@@ -32,6 +32,7 @@ use crate::gc::worth::WorthTable;
 use crate::memo::Memo;
 use crate::memo::log::record::Kind;
 use crate::memo::recorded::Recorded;
+use crate::privacy::Privacy;
 use crate::sys::{self, open_files};
 use crate::{ExportOptions, Notice, ObjectReader, ReceiveResult, StoreError, StoreOptions};
 
@@ -45,6 +46,7 @@ pub(crate) struct StoreInner {
     pub(crate) blobs: Arc<Blobs>,
     pub(crate) memo: Arc<Memo>,
     pub(crate) recorded: Recorded,
+    privacy: Privacy,
     pub(crate) worth: WorthTable,
     pub(crate) committer: Arc<Committer>,
     pub(crate) complete_trees: CompleteTrees,
@@ -97,6 +99,7 @@ impl Store {
         }));
         Ok(Self(Arc::new(StoreInner {
             recorded: Recorded::open(&layout),
+            privacy: Privacy::of_store(layout.root()),
             worth: WorthTable::at(layout.path("worth")),
             layout,
             blobs,
@@ -112,6 +115,11 @@ impl Store {
 
     pub(crate) fn inner(&self) -> &StoreInner {
         &self.0
+    }
+
+    /// Returns the owners of files and objects.
+    pub fn privacy(&self) -> &Privacy {
+        &self.0.privacy
     }
 
     /// Returns the directory of the store.
@@ -378,7 +386,7 @@ impl Store {
         self.0.session.end();
         self.collect_before_exit();
         self.0.memo.close();
-        flushed
+        flushed.and(self.0.privacy.close())
     }
 
     /// Closes the store like [`Store::close`], but skips everything that may take long, for a

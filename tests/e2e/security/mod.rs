@@ -1,4 +1,5 @@
 //! Hostile peers, and secrets that must stay on their machine.
 
 mod hostile;
+mod restrictions;
 mod secrets;

@@ -5,6 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
 use mesh_protocol::disclosure::{self, ROOT_VARIABLE};
+use mesh_store::privacy::{Inquiry, Owners};
 use serde::Serialize;
 
 use super::block::InputBlock;
@@ -42,6 +43,12 @@ pub struct RecordedCommand {
 }
 
 impl RecordedCommand {
+    /// Returns the owners that it has whatever it reads.
+    pub(crate) fn owners(&self, inquiry: &mut Inquiry) -> Owners {
+        let spelled = self.environment.get(std::ffi::OsStr::new("PWD"));
+        inquiry.of_work_in(&self.directory, spelled.map(AsRef::as_ref))
+    }
+
     /// Notes which of its variables the user has named.
     pub fn note_named_variables(&mut self, rule: &disclosure::Rule) {
         let named = self.environment.keys().filter(|name| rule.is_named(name));

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::os::fd::BorrowedFd;
 
 use mesh_protocol::name::Digest;
+use mesh_store::privacy::Owners;
 use mesh_store::{BuildError, Store};
 use mesh_watch::streams::Stream;
 use mesh_watch::{Pid, SystemCall};
@@ -26,6 +27,11 @@ pub trait Host: Debug + Send + Sync {
 
     /// Blocks until a process may make a system call. Fails if the build is over.
     fn admit(&self, pid: Pid, call: &SystemCall) -> Result<Permit<'_>, BuildError>;
+
+    /// Returns the owners of the data that the caller may have put into the call.
+    fn owners(&self) -> Owners {
+        Owners::default()
+    }
 
     /// Returns the reason why the result must not be remembered after this system call.
     fn uncacheable(&self, call: &SystemCall) -> Option<Uncacheable> {

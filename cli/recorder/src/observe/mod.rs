@@ -4,6 +4,7 @@ pub(crate) mod changes;
 mod copier;
 mod dependencies;
 mod files;
+pub mod flows;
 pub mod host;
 mod needs;
 mod nondeterminism;

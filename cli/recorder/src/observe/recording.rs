@@ -20,6 +20,7 @@ use rustix::fs::{Access, access};
 use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process};
 
 use super::copier::Copier;
+use super::flows::Flows;
 use super::host::{Host, input_of};
 use super::options::RecordingPlan;
 use super::output::Kept;
@@ -45,7 +46,7 @@ impl Recording {
         store: &Store,
         host: Option<&Arc<dyn Host>>,
         recorded: &RecordedCommand,
-        (plan, probe): (RecordingPlan, Option<Probe>),
+        (plan, probe, flows): (RecordingPlan, Option<Probe>, Flows),
         mut foreign: Vec<u32>,
     ) -> Result<(Self, Child), BuildError> {
         let mut command = command_of(recorded, plan);
@@ -108,7 +109,7 @@ impl Recording {
         let build = host.cloned();
         let serve = move |listener: Listener| {
             let _ = listening.set(listener.channel());
-            let _ = sender.send(listen(&listener, build.as_deref(), own));
+            let _ = sender.send(listen(&listener, build.as_deref(), own, flows));
         };
         let options = SpawnOptions { inherited: Vec::new(), foreign, mounts: None, open_files };
         let child = match plan.is_watched {
@@ -238,7 +239,12 @@ fn cannot_start(program: &OsString, error: &io::Error) -> BuildError {
 }
 
 /// Answers system calls until no process is left, or until another process goes on with that.
-fn listen(listener: &Listener, host: Option<&dyn Host>, mut trace: Trace) -> Trace {
+fn listen(
+    listener: &Listener,
+    host: Option<&dyn Host>,
+    mut trace: Trace,
+    mut flows: Flows,
+) -> Trace {
     while let Ok(Some(notification)) = listener.next(|_| true) {
         // Before the call, which may begin another section.
         trace.note_interruption(listener.take_interruption());
@@ -255,6 +261,7 @@ fn listen(listener: &Listener, host: Option<&dyn Host>, mut trace: Trace) -> Tra
                 trace.files.forbid_reuse(reason);
             }
         }
+        flows.call(notification.pid, &notification.call);
         trace.call(notification.pid, &notification.call);
         // The caller may have died.
         let _ = listener.allow(&notification);

@@ -116,6 +116,8 @@ impl<'a> Describer<'a> {
             let entry = Entry::at(place);
             if entry.as_ref().is_some_and(|entry| entry.status.kind == FILE) {
                 self.sharing.check_metadata(place)?;
+            } else if entry.as_ref().is_some_and(|entry| entry.target.is_some()) {
+                self.sharing.check_owners(place)?;
             }
             entries.insert(place.into(), entry);
         }

@@ -62,7 +62,7 @@ impl RemotePlanner {
         shared: &[PathBuf],
         rule: Arc<Rule>,
     ) -> Result<Self, OnlyHere> {
-        let sharing = Sharing::new(directory, shared, rule);
+        let sharing = Sharing::new(&store, directory, shared, rule);
         let installation = Installation::of_this_program(home, &store)?;
         Ok(Self { store, sharing, installation, secrets: Arc::default(), common: Arc::default() })
     }
@@ -111,6 +111,7 @@ impl RemotePlanner {
         let usual =
             if prediction.common.is_empty() { usual_paths(&command) } else { Footprint::new() };
         let sharing = self.sharing.for_command(&command, options.is_test());
+        sharing.check_command()?;
         let (common, mut own) = self.common(&prediction.common, &sharing)?;
         if prediction.is_final {
             own.extend(

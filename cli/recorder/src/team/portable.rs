@@ -209,6 +209,7 @@ impl Context<'_> {
                     continue;
                 }
                 Observation::Link(text) => {
+                    self.team.sharing.check_owners(path).map_err(Unshareable::of_error)?;
                     if leaves(self.places.root(), &path.with_file_name(text)) {
                         part.depend_on(HostDependency::Path, Evidence::LinkOut(self.shown(path)));
                     }

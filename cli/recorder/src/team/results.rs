@@ -47,7 +47,7 @@ impl Team {
             store: store.clone(),
             project: team.project.clone(),
             rule: Arc::clone(rule),
-            sharing: Sharing::new(&team.root, &[], Arc::clone(rule)),
+            sharing: Sharing::new(store, &team.root, &[], Arc::clone(rule)),
             exchange,
             effort: Mutex::default(),
             refusals: Mutex::default(),
@@ -64,6 +64,9 @@ impl Team {
         if !command.directory.starts_with(places.root()) {
             return Err(Unshareable::OutsideProject);
         }
+        let mut inquiry = self.store.privacy().inquiry();
+        let owners = command.owners(&mut inquiry);
+        inquiry.check(&owners, false).map_err(Unshareable::of_error)?;
         let outgoing = self.rule.outgoing(&command.environment, &command.words);
         if outgoing.map_err(Unshareable::Withheld)? != command.environment {
             return Err(Unshareable::SecretVariable);
@@ -111,6 +114,7 @@ impl Team {
             let output = OutputObject::File { name: ValueName(object), executable: false };
             Some((format!("{kind}{rank}").parse().ok()?, output))
         });
+        self.rule.team.iter().for_each(|team| self.store.own_results_of(name, &team.root));
         self.store.record(&Reduction {
             thunk: name,
             outputs: outputs.collect(),

@@ -8,6 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 use mesh_protocol::disclosure::Rule;
+use mesh_store::Store;
+use mesh_store::privacy::{Inquiry, Owners, Privacy};
+use parking_lot::Mutex;
 
 use super::permissions::is_closed_on_purpose;
 use super::private_files::{has_credentials, has_secret_name};
@@ -61,6 +64,10 @@ pub(crate) struct Sharing {
     /// Directories that the user has released, without the private files in them.
     shared: Vec<PathBuf>,
     pub(crate) rule: Arc<Rule>,
+    privacy: Privacy,
+    inquiry: Arc<Mutex<Inquiry>>,
+    /// Owners of the directory of the command, and of the paths in its words.
+    owners: Owners,
 }
 
 /// Returns the user's home directory. getpwuid(3) would load modules of NSS, which crash a static program.
@@ -82,7 +89,12 @@ static HOME: LazyLock<Option<PathBuf>> = LazyLock::new(user_home);
 
 impl Sharing {
     /// Returns the rules for commands in `directory`. `shared` is what the user has released.
-    pub(crate) fn new(directory: &Path, shared: &[PathBuf], rule: Arc<Rule>) -> Self {
+    pub(crate) fn new(
+        store: &Store,
+        directory: &Path,
+        shared: &[PathBuf],
+        rule: Arc<Rule>,
+    ) -> Self {
         let shared = shared.iter().filter_map(|path| directory.join(path).canonicalize().ok());
         let (shared, named) = shared.partition(|place| place.is_dir());
         let software = system::DIRECTORIES.iter().filter(|it| !CONFIGURATION.contains(it));
@@ -96,6 +108,9 @@ impl Sharing {
             named,
             shared,
             rule,
+            privacy: store.privacy().clone(),
+            inquiry: Arc::new(store.privacy().inquiry().into()),
+            owners: Owners::default(),
         };
         rules.project = [root_of(directory), directory.to_owned()]
             .into_iter()
@@ -111,6 +126,8 @@ impl Sharing {
     /// Adds the files that the words of a command name, and the installations of its programs.
     pub(crate) fn for_command(&self, command: &RecordedCommand, is_test: bool) -> Self {
         let mut rules = Self { directory: command.directory.clone(), ..self.clone() };
+        let mut inquiry = self.privacy.inquiry();
+        rules.owners = command.owners(&mut inquiry);
         let (mut mentions, mut next) = (BTreeSet::new(), 0);
         for word in &command.words {
             let path = command.directory.join(word);
@@ -130,8 +147,23 @@ impl Sharing {
             mentions.into_iter().map(|part| command.directory.join(OsStr::from_bytes(part)));
         for path in paths.filter(|path| !is_test || path.exists()) {
             rules.add_mention(&path);
+            if path.exists() {
+                rules.owners.add(&inquiry.of_path(&path));
+            }
         }
-        rules
+        Self { inquiry: Arc::new(inquiry.into()), ..rules }
+    }
+
+    /// Checks that the projects of the command let it leave.
+    pub(crate) fn check_command(&self) -> Result<(), OnlyHere> {
+        self.inquiry.lock().check(&self.owners, false).map_err(OnlyHere::of_error)
+    }
+
+    /// Checks the same for a path. To name a file lifts no restriction of its project.
+    pub(crate) fn check_owners(&self, path: &Path) -> Result<(), OnlyHere> {
+        let mut inquiry = self.inquiry.lock();
+        let owners = inquiry.of_path(path);
+        inquiry.check(&owners, false).map_err(OnlyHere::of_error)
     }
 
     fn add_mention(&mut self, path: &Path) {
@@ -200,6 +232,7 @@ impl Sharing {
 
     /// Checks that the bytes of a file, or the names in a directory, may be sent.
     pub(crate) fn check_content(&self, place: &Path) -> Result<(), OnlyHere> {
+        self.check_owners(place)?;
         let is_private = |at: &Path| {
             at.symlink_metadata().is_ok_and(|it| is_closed_on_purpose(at, it.mode(), &self.rule))
                 || has_secret_name(at)

@@ -122,6 +122,7 @@ pub(super) fn holder_of(thunk: ThunkName) -> Option<String> {
 /// The part of a build that shares its fingerprints, and explains its misses.
 pub(crate) struct Misses {
     home: PathBuf,
+    root: PathBuf,
     project: Project,
     audience: Audience,
     is_first: bool,
@@ -141,7 +142,14 @@ impl Misses {
             let _ = sender.send(look_up(&place, name, &choice));
         };
         std::thread::Builder::new().name("fingerprints".to_owned()).spawn(look).ok()?;
-        Some(Self { home, project, audience: audience.clone(), is_first, published })
+        Some(Self {
+            home,
+            root: root.to_owned(),
+            project,
+            audience: audience.clone(),
+            is_first,
+            published,
+        })
     }
 
     /// Shares the fingerprints of the steps that have run, and returns a line with the main reason why they had to.
@@ -153,7 +161,11 @@ impl Misses {
     ) -> Option<String> {
         let has_run =
             |step: &&FinishedStep| !step.reused && !summary.reused_thunks.contains(&step.thunk);
-        let ran = Vec::from_iter(steps.iter().filter(has_run));
+        let mut inquiry = store.privacy().inquiry();
+        let may_leave = |step: &&FinishedStep| {
+            inquiry.check(&store.owners_of_step(step.thunk, None), false).is_ok()
+        };
+        let ran = Vec::from_iter(steps.iter().filter(has_run).filter(may_leave));
         (!ran.is_empty()).then_some(())?;
         let patience = if self.is_first { PATIENCE } else { Duration::ZERO };
         let others = read_all(store, self.published.recv_timeout(patience).unwrap_or_default());
@@ -209,6 +221,7 @@ impl Misses {
             executor: Reduction::LOCAL.to_owned(),
             finished_at_s: UNIX_EPOCH.elapsed().ok()?.as_secs(),
         };
+        store.own_results_of(reduction.thunk, &self.root);
         store.record(&reduction).ok()?;
         ask(&self.home, &Request::ShareResults(reduction.thunk, self.audience.readers()))
             .ok()

@@ -54,6 +54,7 @@ impl Tally {
 
 /// Forces the thunks of all lines, and prints each result as soon as it is known.
 pub(super) async fn run(context: &ForceContext) -> Result<(), CliError> {
+    input::absorb("-".as_ref());
     let mut incoming = read_lines(context.store.clone());
     let mut works = tokio::task::JoinSet::new();
     let mut tally = Tally::default();

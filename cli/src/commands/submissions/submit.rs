@@ -44,6 +44,7 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
         let text = "the project has workers.results-from, but a submitted job uses the results of any member";
         return Err(CliError::new(exit::USAGE, text).hint("run the command without `mesh submit`"));
     }
+    settings.send.obey();
     let mut variables = None;
     let now: Span = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().into();
     let (targets, continuation) = if deferred::is_own_command(&args.command) {
@@ -60,10 +61,14 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
             ControlFlow::Continue(rest) => rest,
             ControlFlow::Break(code) => return Ok(code),
         };
+        // The job has the output of the first command.
+        store.privacy().inquiry().check(&store.privacy().used(), false).map_err(refused)?;
         variables = Some(saved);
         (outputs.into_iter().map(|output| (output, Destination::Nowhere)).collect(), continuation)
     } else if args.command.is_empty() {
-        (named_targets(store, &args.names)?, Vec::new())
+        let targets = named_targets(store, &args.names)?;
+        targets.iter().try_for_each(|(it, _)| store.check_step(it.thunk, None)).map_err(refused)?;
+        (targets, Vec::new())
     } else {
         (command_targets(store, args, &settings.send)?, Vec::new())
     };
@@ -109,16 +114,21 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
     Ok(exit::SUCCESS)
 }
 
+fn refused(reason: impl std::fmt::Display) -> CliError {
+    CliError::new(exit::DATA, format_args!("cannot submit the command: {reason}"))
+}
+
 fn command_targets(
     store: &Store,
     args: &SubmitArgs,
     settings: &SendSettings,
 ) -> Result<Targets, CliError> {
     let planned = run::plan(&args.declared, &args.command, store)?;
-    if let Some(reason) = withheld::of_sandbox(&args.declared, &planned, settings)? {
-        return Err(CliError::new(exit::DATA, format_args!("cannot submit the command: {reason}")));
-    }
     let thunk = run::put(store, &planned, |note| stderr::write_line(format_args!("mesh: {note}")))?;
+    if let Some(reason) = withheld::of_sandbox(store, &args.declared, (thunk, &planned), settings)?
+    {
+        return Err(refused(reason));
+    }
     run::hints(&planned, false);
     if planned.outputs.is_empty() {
         stderr::write_line("hint: without -o FILE, the job keeps only what the command prints");

@@ -43,6 +43,8 @@ fn run_suites(
     report: &mut Report<'_>,
 ) -> Result<u8, CliError> {
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
+    // Lists of tests become words of commands.
+    args.paths.iter().for_each(|path| mesh_store::privacy::absorb(path));
     let (places, account) =
         super::pool::options(&directory, &args.pool, Unit::Tests, (&directory, &args.paths))?;
     account.list_in(places.home.clone());

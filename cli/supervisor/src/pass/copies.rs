@@ -103,6 +103,9 @@ impl FileCopy {
         )?;
         let transaction = pass.transaction.as_ref().filter(|it| it.undo.covers(&path))?;
         let _writing = pass.writing().ok()?;
+        let from = Path::new(&format!("/proc/{pid}/cwd")).join(&self.source);
+        let copier = pass.context.flows.lock().of_process(pid);
+        pass.context.store.privacy().inquiry().mark_moved(&from, &path, &copier);
         step.add_copy(Inode::of(&source), || {
             let undo = &transaction.undo;
             let saved = undo.change(this_thread(), (&path, false), Intent::Output, || {

@@ -22,6 +22,7 @@ mod early;
 mod failures;
 mod links;
 mod local_calls;
+mod owners;
 mod privileged;
 mod proof;
 pub(crate) mod question;

@@ -90,6 +90,7 @@ impl SyscallHandler {
         {
             return self.on_question(intention, notification);
         }
+        self.shared.pass.context.flows.lock().call(pid, &notification.call);
         if let Some((compiler, words, reason)) =
             self.unknown_compilers.notice(pid, &notification.call)
         {
@@ -394,6 +395,10 @@ impl Pass {
     pub(super) fn admit(self: &Arc<Self>, caller: Pid, pid: Pid, call: &SystemCall) -> bool {
         if self.refuses(call) {
             return false;
+        }
+        if let SystemCall::Open { path, .. } | SystemCall::Execute { path, .. } = call {
+            // The tool prints to the streams of its caller.
+            self.context.flows.lock().read(caller, path);
         }
         let rules = Rules { pass: self };
         // No interposer hides tools from this process.

@@ -21,6 +21,7 @@ use mesh_recorder::{
     BuildError, ErrorKind, RecordOptions, RecordedCommand, RecordedEnd, Role, Use, descriptors_of,
 };
 use mesh_runner::{Attempts, Caller, Command, Items, Need, Place, Ran};
+use mesh_store::privacy::Owners;
 use mesh_watch::process::ancestors::{is_timed, status_of};
 use mesh_watch::process::state::has_ended;
 use mesh_watch::streams::{Stream, metadata_of};
@@ -50,6 +51,7 @@ struct WatchedCall {
     streams: Streams,
     is_known: bool,
     is_named: bool,
+    owners: Owners,
 }
 
 impl Debug for WatchedCall {
@@ -81,6 +83,10 @@ impl Host for WatchedCall {
             true => self.pass.writing(),
             false => Err(is_over()),
         }
+    }
+
+    fn owners(&self) -> Owners {
+        self.owners.clone()
     }
 
     fn uncacheable(&self, call: &SystemCall) -> Option<mesh_recorder::Uncacheable> {
@@ -181,6 +187,10 @@ impl Answerer<'_> {
             has_footprint: true,
             ..RecordOptions::default()
         };
+        let mut inquiry = store.privacy().inquiry();
+        let mut owners = self.pass.owners_of_call(&mut inquiry, call, caller);
+        owners.add(&inquiry.of_path(format!("/proc/{caller}/fd/0").as_ref()));
+        let may_leave = inquiry.check(&owners, false).is_ok();
         let host = WatchedCall {
             pass: Arc::clone(self.pass),
             call: call.clone(),
@@ -188,6 +198,7 @@ impl Answerer<'_> {
             streams,
             is_known,
             is_named: self.is_named(call),
+            owners,
         };
         let recorder = self.pass.context.recorder.within(Arc::new(host));
         let command = self.command_of(call);
@@ -198,7 +209,7 @@ impl Answerer<'_> {
         drop(planning);
         let end = known.unwrap_or_else(|| {
             let mut need = Need::Apart;
-            if self.is_named(call) {
+            if self.is_named(call) && may_leave {
                 self.pass.session.update(|| 0);
                 need = Need::Anywhere;
             }
@@ -208,6 +219,11 @@ impl Answerer<'_> {
             let attempts = self.pass.runtime.block_on(self.pass.session.submit(work))?;
             Ok(attempts.end.ok_or_else(is_over)??.0)
         });
+        for (path, _) in
+            end.iter().flat_map(|it| &it.footprint).flatten().filter(|it| *it.1 == Use::Read)
+        {
+            self.pass.context.flows.lock().read(caller, path);
+        }
         // The tool may have run, so it must not run again.
         Ok(end.and_then(|end| self.done(call, reason, end)).unwrap_or_else(|error| Done {
             stdout: Vec::new(),

@@ -57,11 +57,18 @@ impl Answerer<'_> {
     pub(super) fn require_executor(&self, planned: PlannedThunk) -> Result<PlannedThunk, Refusal> {
         let has_executor = self.pass.context.engine.working().is_some()
             || self.pass.session.driver().has_leasing()
-                && self.pass.context.workers.are_available();
+                && self.pass.context.workers.are_available()
+                && self.may_leave(&planned);
         match has_executor || self.has_result(&planned) {
             true => Ok(planned),
             false => Err(Refusal::Local(LocalReason::NoIsolation)),
         }
+    }
+
+    fn may_leave(&self, PlannedThunk { thunk, .. }: &PlannedThunk) -> bool {
+        thunk
+            .encode()
+            .is_ok_and(|(name, _)| self.pass.context.store.check_step(name, Some(thunk)).is_ok())
     }
 
     fn has_result(&self, planned: &PlannedThunk) -> bool {

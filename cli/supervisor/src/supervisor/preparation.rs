@@ -237,9 +237,8 @@ impl Build<'_> {
             ExecutionMode::Eager if run.pass.guards.iter().any(|guard| guard.is_active()) => {
                 WatchedCalls::Changes
             }
-            ExecutionMode::Eager if self.context.tools.binding.is_some() => WatchedCalls::Opens,
-            // Without placeholders and bound tools, opens do not matter.
-            ExecutionMode::Eager => WatchedCalls::Executions,
+            // Any program may copy a restricted file.
+            ExecutionMode::Eager => WatchedCalls::Opens,
         };
         let pass = run.current.subscribe();
         let serve = move |listener| syscall_handler::serve(listener, &pass);

@@ -163,7 +163,12 @@ impl Copies {
     pub(super) fn find(&self, store: &Store, thunk: ThunkName) -> Vec<Attestation> {
         let mut all = self.ledger.lock().get(thunk);
         let is_here = |it: &Attestation| it.reduction.values().all(|it| has(store, it.digest()));
-        for void in all.extract_if(.., |it| !is_here(it) || !self.counts(it)) {
+        // The project may have got a restriction since this node built the result.
+        let is_free = |it: &Attestation| {
+            it.builder.peer() != self.swarm.own()
+                || store.readers_of(&it.reduction).is_some_and(|now| it.readers.are_among(&now))
+        };
+        for void in all.extract_if(.., |it| !is_here(it) || !self.counts(it) || !is_free(it)) {
             self.ledger.lock().remove(void.id());
         }
         all

@@ -143,6 +143,11 @@ impl Watched {
     pub(crate) fn is_stat(&self) -> bool {
         matches!(self.kind, CallKind::Stat) && self.number != libc::SYS_fstat
     }
+
+    /// Returns true if the call gives a file another name.
+    pub(crate) fn is_renaming(&self) -> bool {
+        matches!(self.kind, CallKind::Move | CallKind::MoveWithFlags(_) | CallKind::Link)
+    }
 }
 
 #[cfg(test)]

@@ -69,9 +69,9 @@ pub enum WatchedCalls {
     AllWithIdentity,
     /// The same, and other calls that have another answer in a sandbox.
     AllInSandbox,
-    /// Executions and opens.
+    /// Executions, opens, and new names of files.
     Opens,
-    /// Only executions, because there are no placeholders to open.
+    /// Only executions.
     Executions,
 }
 

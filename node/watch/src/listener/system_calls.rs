@@ -135,7 +135,9 @@ pub(super) fn watched_by(watch: WatchedCalls) -> Vec<&'static Watched> {
         WatchedCalls::Opens => &[Opens, Executions, Terminals],
         WatchedCalls::Executions => &[Executions, Terminals],
     };
-    groups.iter().copied().flat_map(calls::watched_in).collect()
+    let renames = calls::watched_in(Changes)
+        .filter(|it| matches!(watch, WatchedCalls::Opens) && it.is_renaming());
+    groups.iter().copied().flat_map(calls::watched_in).chain(renames).collect()
 }
 
 /// Returns true for a call of another architecture, whose numbers have another meaning.

@@ -308,6 +308,16 @@ impl Offloader {
         self.start_waiting(effects);
     }
 
+    /// Adds a thunk that the node must not get. It runs in this process after [`Input::Fetched`].
+    pub fn withhold(&mut self, id: WorkId) {
+        self.posted.withhold(id);
+    }
+
+    /// Returns the number of [withheld](Self::withhold) thunks that have yet to start.
+    pub fn withheld_waiting(&self) -> usize {
+        self.posted.withheld_waiting()
+    }
+
     fn on_submit(&mut self, id: WorkId, need: Need, effects: &mut Vec<Effect>) {
         match need {
             Need::Thunk { has_devices } if !self.is_alone => {

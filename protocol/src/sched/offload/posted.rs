@@ -64,6 +64,8 @@ pub(super) struct Posted {
     fetching: BTreeSet<WorkId>,
     waiting: VecDeque<WorkId>,
     running: BTreeSet<WorkId>,
+    /// Those of these thunks that the node has never had.
+    withheld: BTreeSet<WorkId>,
     /// Last time that work was leased, started, stopped or settled without a run, or that the first was posted.
     progressed: Time,
 }
@@ -82,7 +84,22 @@ impl Posted {
     }
 
     pub(super) fn lent_cores(&self) -> u32 {
-        if self.lends_cores() { self.cores } else { 0 }
+        let used = u32::try_from(self.withheld_running()).unwrap_or(u32::MAX);
+        if self.lends_cores() { self.cores.saturating_sub(used) } else { 0 }
+    }
+
+    pub(super) fn withhold(&mut self, id: WorkId) {
+        assert!(!self.at_node.contains_key(&id), "the node has a withheld thunk");
+        self.withheld.insert(id);
+        self.fetching.insert(id);
+    }
+
+    fn withheld_running(&self) -> usize {
+        self.running.intersection(&self.withheld).count()
+    }
+
+    pub(super) fn withheld_waiting(&self) -> usize {
+        self.withheld.len() - self.withheld_running()
     }
 
     pub(super) fn running_here(&self) -> usize {
@@ -90,7 +107,7 @@ impl Posted {
     }
 
     pub(super) fn post(&mut self, now: Time, id: WorkId, kind: Kind) {
-        if self.at_node.is_empty() && self.returned() == 0 {
+        if self.at_node.is_empty() && self.returned() == self.withheld.len() {
             self.progressed = now;
         }
         self.at_node.insert(id, kind);
@@ -144,7 +161,9 @@ impl Posted {
 
     pub(super) fn on_settled(&mut self, now: Time, id: WorkId) {
         // A build that only reuses the results of other members starts nothing, and is not stuck.
-        if self.at_node.contains_key(&id) && !self.started.contains(&id) {
+        if self.withheld.remove(&id)
+            || self.at_node.contains_key(&id) && !self.started.contains(&id)
+        {
             self.progressed = now;
         }
         if self.take(id).is_none() && !self.running.remove(&id) && !self.fetching.remove(&id) {

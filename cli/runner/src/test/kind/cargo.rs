@@ -4,6 +4,7 @@
 //! Cargo then starts are stand-ins, which print a record: the program, its directory, its arguments (each after `=`)
 //! and its variables, each with a zero byte, and another zero byte at the end.
 
+use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, Permissions};
 use std::os::unix::ffi::OsStrExt;
@@ -65,6 +66,12 @@ pub(super) fn suites(
     }
     let words: Vec<&[u8]> = built.stdout.split(|byte| *byte == 0).collect();
     let records = words.split(|word| word.is_empty()).filter(|words| !words.is_empty());
+    let programs = records.clone().map(|words| Path::new(OsStr::from_bytes(words[0])));
+    for built in
+        BTreeSet::from_iter(programs.filter_map(Path::parent).filter(|it| it.ends_with("deps")))
+    {
+        absorb_sources(built, directory);
+    }
     let suites: Option<Vec<Suite>> =
         records.map(|words| suite_of(words, &options.arguments)).collect();
     suites.ok_or_else(|| {
@@ -72,6 +79,22 @@ pub(super) fn suites(
             .hint("remove the `runner` from its configuration, or name the test programs")
             .into()
     })
+}
+
+/// Makes the sources of the crates in a directory of Cargo inputs of all tests, because mesh has not watched the build.
+fn absorb_sources(built: &Path, package: &Path) {
+    let files = built.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+    let lists = files.filter(|file| file.extension().is_some_and(|it| it == "d"));
+    let lists = Vec::from_iter(lists.filter_map(|file| fs::read_to_string(file).ok()));
+    // rustc writes an empty rule for each source, relative to the root of the workspace.
+    let sources = lists.iter().flat_map(|it| it.lines()).filter_map(|it| it.strip_suffix(':'));
+    let package = package.canonicalize().unwrap_or_default();
+    let roots = Vec::from_iter(package.ancestors().filter(|it| it.join("Cargo.toml").exists()));
+    for source in BTreeSet::from_iter(sources.filter(|it| !it.contains("/registry/src/"))) {
+        roots
+            .iter()
+            .for_each(|root| mesh_store::privacy::absorb(&root.join(source.replace("\\ ", " "))));
+    }
 }
 
 fn suite_of(words: &[&[u8]], arguments: &[OsString]) -> Option<Suite> {

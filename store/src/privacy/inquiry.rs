@@ -1,0 +1,287 @@
+//! Finds the owners of paths, and their restrictions.
+
+use std::collections::HashMap;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use mesh_protocol::disclosure::Restriction;
+
+use super::owners::Owners;
+use super::projects::other_project;
+use super::{Privacy, Refusal, process};
+
+/// Directories of the system's packages and of the kernel. They contain no project, and most inputs.
+const OF_SYSTEM: &[&str] = &[
+    "/usr/include",
+    "/usr/lib",
+    "/usr/lib64",
+    "/usr/libexec",
+    "/usr/bin",
+    "/lib",
+    "/lib64",
+    "/sys",
+];
+
+/// Maximum number of symbolic links that Linux follows in one path.
+const LINKS_MAX: usize = 40;
+
+/// Returns true for a path that has no owner.
+pub fn is_of_system(path: &Path) -> bool {
+    let bytes = path.as_os_str().as_bytes();
+    let is_in = |it: &&str| matches!(bytes.strip_prefix(it.as_bytes()), Some([] | [b'/', ..]));
+    OF_SYSTEM.iter().any(is_in) && !bytes.windows(3).any(|it| it == b"/..")
+}
+
+/// Facts about a directory without links in its path.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Directory {
+    /// The innermost project around it. The restriction of that includes those of the outer ones.
+    project: Owners,
+    /// Owners by marks, and by being a build directory.
+    others: Owners,
+    pub(super) has_marks: bool,
+}
+
+/// A series of questions about files. It looks at each directory once, so a later step needs a new one.
+#[derive(Debug)]
+pub struct Inquiry {
+    pub(super) privacy: Privacy,
+    generation: u64,
+    directories: HashMap<OsString, Arc<Directory>>,
+    /// The sum of the restrictions at and above each directory, and whether it has settings itself.
+    settings: HashMap<OsString, (Arc<Restriction>, bool)>,
+}
+
+impl Inquiry {
+    pub(super) fn new(privacy: Privacy) -> Self {
+        Self { privacy, generation: 0, directories: HashMap::new(), settings: HashMap::new() }
+    }
+
+    pub(super) fn settings(&mut self, directory: &Path) -> (Arc<Restriction>, bool) {
+        if let Some(known) = self.settings.get(directory.as_os_str()) {
+            return known.clone();
+        }
+        let mut sum = directory.parent().map(|it| self.settings(it).0).unwrap_or_default();
+        let own = self.privacy.0.projects.settings_in(directory);
+        if let Some(own) = own.as_ref().filter(|it| !it.is_empty()) {
+            Arc::make_mut(&mut sum).add(own);
+            // Only the marks from before the restriction need this one.
+            let marks = &self.privacy.0.marks;
+            let _ = marks.update(&marks.of_project(directory), |it| it.add_directory(directory));
+        }
+        self.settings.entry(directory.into()).or_insert((sum, own.is_some())).clone()
+    }
+
+    fn project_at(&mut self, directory: &Path) -> Option<Owners> {
+        let (restriction, has_settings) = self.settings(directory);
+        let is_root = has_settings || self.privacy.0.projects.is_checkout(directory);
+        is_root.then(|| Owners([(directory.to_owned(), !restriction.is_empty())].into()))
+    }
+
+    fn directory(&mut self, path: &Path) -> Arc<Directory> {
+        let generation = self.privacy.0.generation.load(Ordering::Acquire);
+        if std::mem::replace(&mut self.generation, generation) != generation {
+            self.directories.clear();
+        }
+        if let Some(known) = self.directories.get(path.as_os_str()) {
+            return Arc::clone(known);
+        }
+        let top = || Arc::new(Directory { has_marks: true, ..Directory::default() });
+        let mut found = path.parent().map_or_else(top, |it| self.directory(it));
+        if found.has_marks {
+            let (found, marks) = (Arc::make_mut(&mut found), &self.privacy.0.marks);
+            found.others.add(&marks.read(&marks.of_file(path)));
+            found.has_marks = marks.below(path).exists();
+        }
+        if let Some(project) = self.project_at(path) {
+            Arc::make_mut(&mut found).project = project;
+        }
+        if let Some(sources) = self.privacy.0.projects.sources_of(path)
+            && let Some(project) = sources.ancestors().find_map(|it| self.project_at(it))
+        {
+            Arc::make_mut(&mut found).others.add(&project);
+        }
+        self.directories.insert(path.into(), Arc::clone(&found));
+        found
+    }
+
+    /// Adds the owners of a directory without links in its path.
+    pub(super) fn add_directory(&mut self, path: &Path, owners: &mut Owners) -> Arc<Directory> {
+        let found = if is_of_system(path) { Arc::default() } else { self.directory(path) };
+        owners.add(&found.project);
+        owners.add(&found.others);
+        found
+    }
+
+    /// Adds the owners of a file or link in such a directory.
+    pub(super) fn add_file(&mut self, path: &Path, owners: &mut Owners) {
+        if self.add_directory(path.parent().unwrap_or(path), owners).has_marks {
+            let marks = &self.privacy.0.marks;
+            owners.add(&marks.read(&marks.of_file(path)));
+        }
+    }
+
+    /// Returns the path without links, which need not exist. Adds the owners of the links on the way.
+    fn resolve(&mut self, path: &Path, owners: &mut Owners, links_left: &mut usize) -> PathBuf {
+        if self.directories.contains_key(path.as_os_str()) {
+            return path.to_owned();
+        }
+        let mut parts = path.components();
+        let last = match parts.next_back() {
+            None | Some(Component::CurDir) => return std::env::current_dir().unwrap_or_default(),
+            Some(Component::RootDir) => return "/".into(),
+            Some(last) => last,
+        };
+        let mut place = self.resolve(parts.as_path(), owners, links_left);
+        if last == Component::ParentDir {
+            place.pop();
+            return place;
+        }
+        place.push(last);
+        let Some(target) = place.read_link().ok().filter(|_| *links_left > 0) else { return place };
+        *links_left -= 1;
+        if !place.starts_with("/proc") {
+            self.add_file(&place, owners);
+        }
+        self.resolve(&place.with_file_name(target), owners, links_left)
+    }
+
+    fn real(&mut self, path: &Path) -> PathBuf {
+        self.resolve(path, &mut Owners::default(), &mut { LINKS_MAX })
+    }
+
+    /// Returns the owners of a file or directory, and those of the links that lead there.
+    pub fn of_path(&mut self, path: &Path) -> Owners {
+        let mut owners = Owners::default();
+        if !is_of_system(path) {
+            match self.resolve(path, &mut owners, &mut { LINKS_MAX }) {
+                place if place.starts_with("/proc") => {}
+                place if place.is_dir() => drop(self.add_directory(&place, &mut owners)),
+                place => self.add_file(&place, &mut owners),
+            }
+        }
+        owners
+    }
+
+    /// Returns the owners of a path, and of everything below it.
+    pub fn of_all_at(&mut self, path: &Path) -> Owners {
+        let (mut owners, place) = (self.of_path(path), self.real(path));
+        let marked = self.privacy.0.marks.files_below(&place).into_iter();
+        marked.filter(|it| it.exists()).for_each(|it| self.add_file(&it, &mut owners));
+        let mut left = vec![place];
+        while let Some(directory) = left.pop() {
+            let entries = directory.read_dir().into_iter().flatten().flatten();
+            for entry in entries.filter(|it| it.file_type().is_ok_and(|it| it.is_dir())) {
+                self.add_directory(&entry.path(), &mut owners);
+                left.push(entry.path());
+            }
+        }
+        owners
+    }
+
+    /// Returns the owners of any work in a directory, which a shell may know by another path (`PWD`).
+    pub fn of_work_in(&mut self, directory: &Path, spelled: Option<&OsStr>) -> Owners {
+        let mut owners = self.of_process();
+        let spelled = spelled.map(Path::new).filter(|it| *it != directory);
+        let spelled = spelled.filter(|it| self.real(it) == self.real(directory));
+        for path in spelled.into_iter().chain([directory]) {
+            owners.add(&self.of_path(path));
+        }
+        owners
+    }
+
+    /// Returns the owners of all work of this process.
+    pub fn of_process(&mut self) -> Owners {
+        let privacy = self.privacy.clone();
+        let (known, owners) = &mut *privacy.0.absorbed.lock();
+        for path in &process::ABSORBED.lock()[*known..] {
+            let found = self.of_path(path);
+            owners.add(&self.restricted(found));
+            *known += 1;
+        }
+        owners.clone()
+    }
+
+    fn restriction_at(&mut self, root: &Path, was_restricted: bool) -> Arc<Restriction> {
+        let (restriction, has_settings) = self.settings(root);
+        // To move or remove a project does not release what was made from it.
+        let is_known = |it| self.privacy.0.marks.of_project(it).is_symlink();
+        match !has_settings && !root.is_dir() && (was_restricted || root.ancestors().any(is_known))
+        {
+            true => Arc::new(Restriction::local(root)),
+            false => restriction,
+        }
+    }
+
+    /// Returns the sum of the restrictions that owners have now.
+    pub fn restriction(&mut self, owners: &Owners) -> Restriction {
+        let mut sum = Restriction::default();
+        owners.0.iter().for_each(|(root, was)| sum.add(&self.restriction_at(root, *was)));
+        sum
+    }
+
+    /// Returns those of some owners that have a restriction, or that volunteers of this process must not learn of.
+    pub fn restricted(&mut self, mut owners: Owners) -> Owners {
+        owners.0.retain(|root, was_restricted| {
+            *was_restricted = !self.restriction_at(root, *was_restricted).is_empty();
+            *was_restricted || hidden_from_volunteers(root).is_some()
+        });
+        owners
+    }
+
+    /// Checks that this process may send what belongs to these owners: to its trusted workers, and with `is_public`
+    /// also to its volunteers.
+    pub fn check(&mut self, owners: &Owners, is_public: bool) -> Result<(), Refusal> {
+        let none = Restriction::default();
+        let obeyed = process::OBEYED.get().map_or(&none, |it| &it.0);
+        for (root, was_restricted) in &owners.0 {
+            let restriction = self.restriction_at(root, *was_restricted);
+            if !obeyed.implies(&restriction) {
+                let keeper = restriction.kept_by.difference(&obeyed.kept_by).next();
+                return Err(Refusal::by(keeper.unwrap_or(root)));
+            }
+            if let Some(other) = is_public.then(|| hidden_from_volunteers(root)).flatten() {
+                return Err(Refusal::Volunteers(other.to_owned()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Records that a file is about to get data of these owners. A new file loses those of an earlier one at its path.
+    pub fn mark(&mut self, file: &Path, owners: &Owners) {
+        let (file, mut implied) = (self.real(file), Owners::default());
+        let Some(parent) = file.parent() else { return };
+        let has_marks = self.add_directory(parent, &mut implied).has_marks;
+        let mut added = owners.clone();
+        added.0.retain(|root, _| !implied.0.contains_key(root));
+        if added.is_empty() && !has_marks {
+            return;
+        }
+        let is_new = !file.exists();
+        if self.privacy.write(&self.privacy.0.marks.of_file(&file), &added, is_new) {
+            self.privacy.0.generation.fetch_add(1, Ordering::Release);
+        }
+    }
+
+    /// Records that a file or directory is about to get another name, from a process with data of `mover`.
+    pub fn mark_moved(&mut self, from: &Path, to: &Path, mover: &Owners) {
+        let mut owners = self.of_path(from);
+        owners.add(mover);
+        let (owners, from) = (self.restricted(owners), self.real(from));
+        self.mark(to, &owners);
+        let privacy = self.privacy.clone();
+        let marks = &privacy.0.marks;
+        for file in marks.files_below(&from) {
+            let below = file.strip_prefix(&from).unwrap_or(&file);
+            self.mark(&to.join(below), &marks.read(&marks.of_file(&file)));
+        }
+    }
+}
+
+fn hidden_from_volunteers(root: &Path) -> Option<&Path> {
+    let (_, audience) = process::OBEYED.get().filter(|it| it.1.has_volunteers)?;
+    other_project(root, &audience.project)
+}

@@ -1,0 +1,170 @@
+//! The projects that own files, thunks and results, and the check before any of these leaves this machine.
+//!
+//! A file belongs to the projects around it. A step belongs to the owners of its directory and its inputs, and passes
+//! them to its outputs. Where no path shows an owner, a *mark* in the store does. Marks name projects, not their
+//! restrictions, so that a change of settings also applies to what exists.
+//!
+//! | way out | check |
+//! |---|---|
+//! | leases, look-ups, files on demand, jobs, results for the team, fingerprints | [`Inquiry::check`] |
+//! | records, copies and archives, which outlast their command | [`Store::readers_of`](crate::Store::readers_of) |
+//!
+//! Non-goal: following data through programs that mesh has not started.
+
+mod inquiry;
+mod marks;
+mod owners;
+mod process;
+mod projects;
+mod steps;
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use mesh_protocol::name::{Digest, ThunkName, ValueName};
+use parking_lot::Mutex;
+use thiserror::Error;
+
+pub use self::inquiry::{Inquiry, is_of_system};
+use self::marks::Marks;
+pub use self::owners::Owners;
+pub use self::process::{SettingsReader, absorb, obey, read_settings_with};
+use self::projects::Projects;
+pub use self::projects::{PROJECT_FILE, VERSION_CONTROL, other_project, settings_in, sources_of};
+use crate::StoreError;
+
+/// Reason why something stays on this machine, with the root of a project.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// Its settings forbid more than those of the command.
+    #[error("the project in {} restricts its files, and what is made from them", .0.display())]
+    Restricted(PathBuf),
+    /// Its settings are gone, unreadable or invalid.
+    #[error("the settings of the project in {} are missing or invalid, and may restrict its files", .0.display())]
+    Unknown(PathBuf),
+    /// It is not the one that has opted in to volunteers.
+    #[error("volunteers must not get files of the other project in {}", .0.display())]
+    Volunteers(PathBuf),
+}
+
+impl Refusal {
+    fn by(root: &Path) -> Self {
+        match root.is_dir() && settings_in(root).is_none_or(|it| process::read(&it).is_some()) {
+            true => Self::Restricted(root.to_owned()),
+            false => Self::Unknown(root.to_owned()),
+        }
+    }
+}
+
+/// A handle to the owners that one store knows. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Privacy(Arc<State>);
+
+#[derive(Debug)]
+struct State {
+    marks: Marks,
+    /// Rises when the mark of a file changes.
+    generation: AtomicU64,
+    projects: Projects,
+    steps: Mutex<HashMap<ThunkName, Owners>>,
+    outlines: Mutex<HashMap<ValueName, steps::Outline>>,
+    /// Number of the [absorbed](absorb) paths that were looked at, and the owners of all work.
+    absorbed: Mutex<(usize, Owners)>,
+    /// Restricted owners of anything that this process has worked on.
+    used: Mutex<Owners>,
+    refusals: Mutex<BTreeSet<Refusal>>,
+    failure: Mutex<Option<StoreError>>,
+}
+
+impl Privacy {
+    /// Returns the owners that the store in this directory knows, without opening it.
+    pub fn of_store(root: &Path) -> Self {
+        Self(Arc::new(State {
+            marks: Marks::at(root.join("owners")),
+            generation: AtomicU64::new(0),
+            projects: Projects::default(),
+            steps: Mutex::default(),
+            outlines: Mutex::default(),
+            absorbed: Mutex::default(),
+            used: Mutex::default(),
+            refusals: Mutex::default(),
+            failure: Mutex::default(),
+        }))
+    }
+
+    /// Begins a series of questions about the files as they are now.
+    pub fn inquiry(&self) -> Inquiry {
+        Inquiry::new(self.clone())
+    }
+
+    /// Returns the recorded owners of an object.
+    pub fn of_object(&self, name: Digest) -> Owners {
+        self.0.marks.read(&self.0.marks.of_name(name))
+    }
+
+    /// Replaces the owners of an object: the same content from a free source is free.
+    pub fn mark_object(&self, name: Digest, owners: &Owners) {
+        if name.length > 0 {
+            self.write(&self.0.marks.of_name(name), owners, true);
+        }
+    }
+
+    /// Returns true if other members may learn that this machine has an object.
+    pub fn may_announce(&self, name: Digest) -> bool {
+        !self.inquiry().restriction(&self.of_object(name)).is_local()
+    }
+
+    /// Adds owners to a mark, or replaces it. Returns true if it has changed.
+    fn write(&self, mark: &Path, owners: &Owners, replaces: bool) -> bool {
+        let written = self.0.marks.update(mark, |known| match replaces {
+            true => known.clone_from(owners),
+            false => _ = known.add(owners),
+        });
+        written.unwrap_or_else(|error| {
+            // Any later input may be the file without its mark.
+            let restricted = self.inquiry().restricted(owners.clone());
+            if !restricted.is_empty() {
+                self.own_all(&restricted);
+                *self.0.failure.lock() =
+                    Some(StoreError::io("record a restriction in", mark, error));
+            }
+            false
+        })
+    }
+
+    /// Adds owners to all later work of this process.
+    pub fn own_all(&self, owners: &Owners) {
+        self.0.absorbed.lock().1.add(owners);
+    }
+
+    /// Records that this process works on data of restricted owners, which may reach its own output.
+    pub fn note_use(&self, owners: &Owners) {
+        if self.0.used.lock().add(owners) {
+            let streams = ["/proc/self/fd/1", "/proc/self/fd/2"].map(Path::new).into_iter();
+            streams.filter(|it| it.is_file()).for_each(|it| self.inquiry().mark(it, owners));
+        }
+    }
+
+    /// Returns the owners of all [uses](Self::note_use) so far.
+    pub fn used(&self) -> Owners {
+        self.0.used.lock().clone()
+    }
+
+    /// Records why a step runs on this machine.
+    pub fn note_refusal(&self, refusal: Refusal) {
+        self.0.refusals.lock().insert(refusal);
+    }
+
+    /// Returns the different reasons since the last call.
+    pub fn take_refusals(&self) -> BTreeSet<Refusal> {
+        std::mem::take(&mut self.0.refusals.lock())
+    }
+
+    /// Fails if a restriction could not be recorded, so that later commands would not know it.
+    pub(crate) fn close(&self) -> Result<(), StoreError> {
+        self.0.failure.lock().take().map_or(Ok(()), Err)
+    }
+}

@@ -1,0 +1,34 @@
+//! Facts about this process, which runs one command of one user.
+
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use mesh_protocol::disclosure::{Audience, Restriction};
+use parking_lot::Mutex;
+
+/// Returns the restriction in a file of settings, or `None` if the file is invalid.
+pub type SettingsReader = fn(&Path) -> Option<Restriction>;
+
+static READER: OnceLock<SettingsReader> = OnceLock::new();
+pub(super) static OBEYED: OnceLock<(Restriction, Audience)> = OnceLock::new();
+pub(super) static ABSORBED: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+
+/// Sets the reader of settings. A program without one knows no restrictions.
+pub fn read_settings_with(reader: SettingsReader) {
+    READER.get_or_init(|| reader);
+}
+
+pub(super) fn read(file: &Path) -> Option<Restriction> {
+    READER.get().map_or_else(|| Some(Restriction::default()), |read| read(file))
+}
+
+/// Declares the restriction that the settings of this process apply to all its work, and its workers. Work with any
+/// further restriction stays on this machine. Only the first call counts.
+pub fn obey(restriction: Restriction, audience: Audience) {
+    OBEYED.get_or_init(|| (restriction, audience));
+}
+
+/// Makes a path an input of all later work of this process, as a list of items is.
+pub fn absorb(path: &Path) {
+    ABSORBED.lock().extend(std::path::absolute(path));
+}

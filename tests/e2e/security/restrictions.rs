@@ -1,0 +1,209 @@
+//! No other member gets a file of a restricted project, or what is made from it, however the work is started.
+//!
+//! A case is a script of one line from each part of `projects/restrictions/parts`. It runs twice: with its restriction and
+//! a canary, and without, when the text has to arrive. `MESH_TESTS_ROUNDS` sets the number of cases.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::SystemTime;
+
+use memchr::memmem::find_iter;
+use mesh_tests::{Random, TestMesh, binary, finished, rounds, wait_until};
+use tempfile::TempDir;
+
+use crate::cache::wait_until_copied;
+
+/// Beginning of all texts in sources. A kind and a number follow, as in `traced-canary-0001`.
+const TRACED: &str = "traced-";
+
+const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+
+/// Size from which a file is a compiler, or mesh itself.
+const TOOL_BYTES: u64 = 8 << 20;
+
+/// Returns the lines of a part.
+fn part(name: &str) -> Vec<String> {
+    let text =
+        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/projects/restrictions/parts"))
+            .unwrap();
+    let lines = text.split_once(&format!("\n[{name}]\n")).unwrap().1.lines();
+    lines.take_while(|line| !line.is_empty()).map(str::to_owned).collect()
+}
+
+/// Returns the traced texts in some bytes, and in all that is compressed in them.
+fn texts_in(bytes: &[u8]) -> BTreeSet<String> {
+    let found = find_iter(bytes, TRACED)
+        .filter_map(|at| bytes[at + TRACED.len()..].get(.."canary-0001".len()));
+    let mut texts = BTreeSet::from_iter(found.map(|it| String::from_utf8_lossy(it).into_owned()));
+    for at in find_iter(bytes, &ZSTD_MAGIC) {
+        let mut plain = Vec::new();
+        // Other data may follow the frame.
+        let _ = zstd::Decoder::new(&bytes[at..]).unwrap().read_to_end(&mut plain);
+        texts.extend(texts_in(&plain));
+    }
+    texts
+}
+
+/// A requester, and what one other member has held.
+struct Trial {
+    members: TestMesh,
+    place: TempDir,
+    searched: BTreeMap<PathBuf, (u64, SystemTime)>,
+    held: BTreeSet<String>,
+    cases: u32,
+}
+
+impl Trial {
+    fn new() -> Self {
+        let (searched, held, cases) = Default::default();
+        Self {
+            members: TestMesh::on_loopback(2),
+            place: TempDir::new().unwrap(),
+            searched,
+            held,
+            cases,
+        }
+    }
+
+    /// Runs a script in the directory for a text, and returns it with its messages.
+    fn run(&self, text: &str, script: &str) -> String {
+        let top = self.place.path().canonicalize().unwrap().join(text);
+        fs::create_dir_all(&top).unwrap();
+        let mut command = Command::new("sh");
+        command
+            .arg("-ec")
+            .arg(part("prelude").join("\n") + "\n" + script)
+            .current_dir(&top)
+            .env_clear();
+        command.env("PATH", format!("{}:/usr/bin:/bin", binary().parent().unwrap().display()));
+        command.envs(self.members.home(0).variables()).env("HOME", "/nonexistent");
+        command.env("MESH_REMOTE_ONLY", "1");
+        // As an argument, because variables travel.
+        let done = finished(command.arg("sh").arg(format!("{TRACED}{text}")).output().unwrap());
+        let log = format!("{text}:\n{script}\n{}", done.stderr);
+        assert_eq!(done.code, Some(0), "{log}");
+        log
+    }
+
+    fn search(&mut self, directory: &Path) {
+        for entry in directory.read_dir().into_iter().flatten().flatten() {
+            let Ok(found) = entry.metadata() else { continue };
+            let stamp = (found.len(), found.modified().unwrap());
+            if found.is_dir() {
+                self.search(&entry.path());
+            } else if found.is_file()
+                && found.len() < TOOL_BYTES
+                && self.searched.insert(entry.path(), stamp) != Some(stamp)
+            {
+                self.held.extend(texts_in(&fs::read(entry.path()).unwrap_or_default()));
+            }
+        }
+    }
+
+    fn other_has(&mut self, text: &str) -> bool {
+        let home = self.members.home(1).home().to_owned();
+        self.search(&home);
+        self.held.iter().any(|it| it.starts_with(text))
+    }
+
+    /// Runs a script with a restriction and without.
+    fn case(&mut self, restriction: &str, script: &str) {
+        self.cases += 1;
+        let [canary, public] = ["canary", "public"].map(|kind| format!("{kind}-{:04}", self.cases));
+        let log = self.run(&canary, &format!("restrict() {{ {restriction}; }}\n{script}"));
+        assert!(!self.other_has("canary"), "{log}\n{:?}", self.held);
+        let log = self.run(&public, &format!("restrict() {{ :; }}\n{script}"));
+        assert!(self.other_has(&public), "without a restriction, nothing was sent: {log}");
+    }
+
+    /// Runs cases that use each line of a part once, before they use any again.
+    fn draw(&mut self, prelude: &str, commands: &str, count: u64) {
+        let mut random = Random::new();
+        let mut left = ["restriction", "layout", "derivation", "start", commands]
+            .map(|name| (name, Vec::new()));
+        for _ in 0..rounds(count) {
+            let [restriction, script @ ..] = left.each_mut().map(|(name, lines)| {
+                if lines.is_empty() {
+                    *lines = part(name);
+                }
+                lines.swap_remove(random.below(lines.len() as u64) as usize)
+            });
+            self.case(&restriction, &format!("{prelude}\n{}", script.join("\n")));
+        }
+        self.finish();
+    }
+
+    /// Lets the requester hand over all its results.
+    fn finish(&mut self) {
+        wait_until_copied(self.members.home(0));
+        self.members.home(0).ok(["stop"]);
+        assert!(!self.other_has("canary"), "{:?}", self.held);
+    }
+
+    fn archived(&self) -> BTreeSet<String> {
+        let file = self.place.path().join("archive");
+        self.members.home(0).ok(["store", "save", file.to_str().unwrap()]);
+        texts_in(&fs::read(file).unwrap())
+    }
+}
+
+#[test]
+fn no_other_member_holds_the_canary() {
+    Trial::new().draw("", "command", 6);
+}
+
+#[test]
+fn no_other_member_holds_the_canary_in_many_cases() {
+    Trial::new().draw("", "command", 60);
+}
+
+#[test]
+fn no_other_member_holds_the_canary_of_cmake_cargo_or_python() {
+    let Some(python) = crate::thunks::python::python() else { return };
+    let rust = Path::new(env!("CARGO")).parent().unwrap().display();
+    let prelude = format!("PYTHON={}; PATH=$PATH:{rust}", python.display());
+    Trial::new().draw(&prelude, "large command", part("large command").len() as u64);
+}
+
+#[test]
+fn the_free_steps_of_a_mixed_build_travel_and_no_archive_has_the_others() {
+    let mut trial = Trial::new();
+    let log = trial.run("canary-0001", &part("mixed").join("\n"));
+    assert!(log.contains("/p restricts its files"), "{log}");
+    assert!(trial.other_has("public-0001"), "{log}");
+    trial.finish();
+    assert_eq!(trial.archived(), ["public-0001".to_owned()].into());
+}
+
+#[test]
+fn a_restriction_applies_to_earlier_results_until_it_is_removed() {
+    let mut trial = Trial::new();
+    trial.members.take(1).interrupt();
+    for text in ["canary-0001", "public-0001"] {
+        trial.run(text, "write p; cd out; unset MESH_REMOTE_ONLY; mesh build -- cc -c ../p/a.c");
+    }
+    assert_eq!(trial.archived().len(), 2);
+    trial.run("canary-0001", "echo send.local = true > p/.mesh.toml");
+    assert_eq!(trial.archived(), ["public-0001".to_owned()].into());
+    trial.members.start(1);
+    trial.members.wait_until_all_connected();
+    wait_until("the copy of the free result", || trial.other_has("public-0001"));
+    trial.run("canary-0001", "cd out; mesh build -- ar rc 1.a a.o; mv ../p ../q; mesh build -- ar rc 2.a a.o; mv ../q ../p");
+    wait_until_copied(trial.members.home(0));
+    assert!(!trial.other_has("canary"));
+    trial.run("canary-0001", "rm p/.mesh.toml; cd out; mesh build -- ar rc 3.a a.o");
+    assert!(trial.other_has("canary"));
+}
+
+#[test]
+fn settings_add_up_and_leave_what_they_allow() {
+    let mut trial = Trial::new();
+    for (number, script) in part("allowed").iter().enumerate() {
+        let text = format!("public-{number:04}");
+        let log = trial.run(&text, script);
+        assert!(trial.other_has(&text) && !trial.other_has("canary"), "{log}");
+    }
+}
