@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 
 use mesh_frontend::{Frontends, Inode};
 use mesh_protocol::name::Digest;
+use mesh_recorder::flows::mark_unwatched;
 use mesh_store::files;
+use mesh_store::privacy::{Owners, Privacy};
 use mesh_supervisor::{CallService, SOCKET_VARIABLE};
 
 use crate::commands::build::warning_without_workers;
@@ -78,6 +80,9 @@ pub(crate) fn run_if_asked() -> Option<u8> {
             command
         }
         None => {
+            if !is_part && !is_off {
+                pass_owners();
+            }
             let program = real_tool(&tool, &path).unwrap_or_else(|| tool.clone().into());
             let mut command = Command::new(&program);
             // A compiler finds its parts by its path.
@@ -93,6 +98,19 @@ pub(crate) fn run_if_asked() -> Option<u8> {
     stderr::write_line(format_args!("mesh: {}: {error}", tool.display()));
     let is_missing = error.kind() == std::io::ErrorKind::NotFound;
     Some(if is_missing { exit::NO_COMMAND } else { exit::NOT_EXECUTABLE })
+}
+
+/// Passes the restrictions of a call that no service answers to its outputs.
+fn pass_owners() {
+    if let (Ok(home), Ok(directory)) = (home::directory(), std::env::current_dir()) {
+        let mut inquiry = Privacy::of_store(&home.join("store")).inquiry();
+        mark_unwatched(
+            &mut inquiry,
+            &directory,
+            &Vec::from_iter(std::env::args_os()),
+            Owners::default(),
+        );
+    }
 }
 
 fn is_tool(word: &OsStr) -> bool {
@@ -182,7 +200,7 @@ fn send_settings(directory: &Path) -> Result<String, CliError> {
     let config = Config::of_home()?.with_project(directory)?;
     let BuildSettings { local, send, map_paths, .. } =
         BuildSettings::of(&config, BuildFlags::default());
-    Ok(format!("{local:?}{send:?}{}", map_paths.value))
+    Ok(format!("{local:?}{send:?}{:?}", map_paths.value))
 }
 
 fn socket_of(home: &Path, root: &Path, send_settings: &str) -> PathBuf {

@@ -44,7 +44,9 @@ use context::{Caches, Context, HeaderDiscovery};
 pub use diagnostics::{DiagnosticFormat, StaleObject, TerminalInfo};
 pub use model::width_argument;
 pub use overwrite::{OverwriteMode, has_default_acl};
-pub use path_binding::{CROSSES_ROOT, PathBinding, PathRemedy, RUN_PATH};
+pub use path_binding::{
+    CROSSES_ROOT, PathBinding, PathMapping, PathRemedy, RELATIVE_NAMES, RUN_PATH,
+};
 pub use plan::{
     Call, FileSource, Files, PathDependence, Plan, PlannedOutput, PlannedThunk, ReadError, Settings,
 };
@@ -61,13 +63,19 @@ pub use view::store_files::{StoreFiles, regular_file};
 #[derive(Default)]
 pub struct Frontends {
     settings: Settings,
+    mapping: PathMapping,
     caches: Caches,
 }
 
 impl Frontends {
     /// Creates frontends with empty caches.
     pub fn new(settings: Settings) -> Self {
-        Self { settings, caches: Caches::default() }
+        Self { mapping: settings.map_paths.into(), settings, caches: Caches::default() }
+    }
+
+    /// Replaces [`Settings::map_paths`] for the calls of modelled tools.
+    pub fn with_mapping(self, mapping: PathMapping) -> Self {
+        Self { mapping, ..self }
     }
 
     /// Returns true if a tool with this name has a model.
@@ -92,7 +100,7 @@ impl Frontends {
         };
         let planned = Context::new(&self.settings, &self.caches, call, files)
             .and_then(|context| context::projects::check_arguments(&context).map(|()| context))
-            .and_then(|context| model::plan(tool, context.with_scanning(scanning)));
+            .and_then(|context| model::plan(tool, context.with(scanning, self.mapping)));
         match planned {
             Ok(thunk) => Plan::Thunk(Box::new(thunk)),
             Err(FrontendError::Local(reason)) => Plan::Local(reason),

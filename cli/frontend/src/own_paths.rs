@@ -4,15 +4,15 @@
 //! keeps such an output as it is, and each build writes its own root into the file that it makes of it. No offset in the
 //! file changes, because the neutral path is longer than the real one.
 
+use std::io::Read;
 use std::ops::Range;
 
 use memchr::memmem;
 use object::read::archive::ArchiveFile;
-use object::read::elf::{FileHeader, SectionHeader as _};
+use object::read::elf::{CompressionHeader as _, FileHeader, SectionHeader as _};
 use object::{Endianness, elf};
 
-/// A long spelling of the working directory that no tool shortens. Where it cannot be replaced, as in compressed sections,
-/// a debugger that starts in the root still finds the sources.
+/// A long spelling of the working directory that no tool shortens.
 pub const NEUTRAL_ROOT: &str = "/proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self/root\
                                 /proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self/cwd";
 
@@ -20,9 +20,26 @@ pub const NEUTRAL_ROOT: &str = "/proc/self/root/proc/self/root/proc/self/root/pr
 /// share the end of a longer one.
 const SHARED_END: usize = 16;
 
+/// Beginnings of LLVM's bitcode and of the metadata of a crate. Both have the paths for debug information as plain bytes.
+const INTERMEDIATE: [&[u8]; 2] = [b"BC\xc0\xde", b"rust\0\0\0"];
+
+fn is_intermediate(file: &[u8]) -> bool {
+    INTERMEDIATE.iter().any(|magic| file.starts_with(magic))
+}
+
+/// Returns true if a root is short enough to replace the neutral path everywhere.
+pub(crate) fn fits(root: &str) -> bool {
+    root.len() < NEUTRAL_ROOT.len() - SHARED_END
+}
+
+/// Returns the spelling of a root that is as long as the neutral path.
+pub(crate) fn padded(root: &str) -> String {
+    format!("{root:/>0$}", NEUTRAL_ROOT.len())
+}
+
 /// Returns true for the first bytes of a file that may have paths to replace.
 pub fn may_have_paths(head: &[u8]) -> bool {
-    head.starts_with(&elf::ELFMAG) || head.starts_with(b"!<arch>\n")
+    head.starts_with(&elf::ELFMAG) || head.starts_with(b"!<arch>\n") || is_intermediate(head)
 }
 
 /// Replaces the neutral path in a text by the root. Returns `None` if the text has none.
@@ -44,7 +61,8 @@ pub(crate) fn shortened(string: &[u8], root: &str) -> Option<Vec<u8>> {
     Some(own)
 }
 
-/// Writes the root into an ELF file, or into those of an archive. Returns true if that has changed anything.
+/// Writes the root into the debug information and run paths of a file, or of the members of an archive.
+/// Returns true if that has changed anything.
 pub fn in_file(bytes: &mut [u8], root: &str) -> bool {
     if root.len() > NEUTRAL_ROOT.len() || memmem::find(bytes, NEUTRAL_ROOT.as_bytes()).is_none() {
         return false;
@@ -52,6 +70,9 @@ pub fn in_file(bytes: &mut [u8], root: &str) -> bool {
     let mut has_changed = false;
     for member in members(bytes) {
         let Some(file) = bytes.get_mut(member) else { continue };
+        if is_intermediate(file) {
+            has_changed |= in_section(file, false, root);
+        }
         let all = sections::<elf::FileHeader64<Endianness>>(file)
             .or_else(|| sections::<elf::FileHeader32<Endianness>>(file));
         for (range, is_table) in all.unwrap_or_default() {
@@ -59,6 +80,60 @@ pub fn in_file(bytes: &mut [u8], root: &str) -> bool {
         }
     }
     has_changed
+}
+
+/// Returns true if a file still has the neutral path after [`in_file`]: in data, compressed, or in an unknown format.
+pub fn is_left(bytes: &[u8]) -> bool {
+    // Older versions of rustc put the working directory before the places of panics in generic code.
+    let is_of_panic = |at: usize| {
+        let rest = &bytes[at + NEUTRAL_ROOT.len()..];
+        let mut path = rest.windows(3).take(256).take_while(|it| it[0].is_ascii_graphic());
+        may_have_paths(bytes) && path.any(|it| it == b".rs")
+    };
+    !memmem::find_iter(bytes, NEUTRAL_ROOT).all(is_of_panic)
+        || members(bytes).into_iter().filter_map(|it| bytes.get(it)).any(|file| {
+            is_compressed::<elf::FileHeader64<Endianness>>(file)
+                .or_else(|| is_compressed::<elf::FileHeader32<Endianness>>(file))
+                == Some(true)
+        })
+}
+
+/// Returns true if a compressed section has the neutral path, or cannot be read.
+fn is_compressed<H: FileHeader<Endian = Endianness>>(file: &[u8]) -> Option<bool> {
+    /// Size of the header of a `.zdebug` section.
+    const GNU_HEADER: usize = 12;
+    let header = H::parse(file).ok()?;
+    let endian = header.endian().ok()?;
+    let table = header.sections(endian, file).ok()?;
+    let search = |section: &H::SectionHeader| {
+        let (is_zstd, data) = match section.compression(endian, file).ok()? {
+            Some((header, start, length)) => (
+                header.ch_type(endian) == elf::ELFCOMPRESS_ZSTD,
+                file.get(range((start, length))?)?,
+            ),
+            None if table.section_name(endian, section).ok()?.starts_with(b".zdebug") => {
+                (false, section.data(endian, file).ok()?.get(GNU_HEADER..)?)
+            }
+            None => return Some(false),
+        };
+        match is_zstd {
+            true => is_in_stream(zstd::Decoder::with_buffer(data).ok()?),
+            false => is_in_stream(flate2::bufread::ZlibDecoder::new(data)),
+        }
+    };
+    Some(table.iter().any(|section| search(section) != Some(false)))
+}
+
+fn is_in_stream(mut stream: impl Read) -> Option<bool> {
+    const PIECE_BYTES: u64 = 64 << 10;
+    let mut bytes = Vec::new();
+    while stream.by_ref().take(PIECE_BYTES).read_to_end(&mut bytes).ok()? > 0 {
+        if memmem::find(&bytes, NEUTRAL_ROOT.as_bytes()).is_some() {
+            return Some(true);
+        }
+        bytes.drain(..bytes.len().saturating_sub(NEUTRAL_ROOT.len()));
+    }
+    Some(false)
 }
 
 fn range((start, length): (u64, u64)) -> Option<Range<usize>> {
@@ -82,8 +157,8 @@ fn sections<H: FileHeader<Endian = Endianness>>(file: &[u8]) -> Option<Vec<(Rang
         let name = std::str::from_utf8(table.section_name(endian, section).ok()?).ok()?;
         let is_table = match name.trim_start_matches(".gnu.debuglto_").trim_end_matches(".dwo") {
             ".dynstr" | ".debug_str" | ".debug_line_str" => true,
-            // rustc has one option for debug information and for the places of panics.
-            name if name.starts_with(".debug_") || name.starts_with(".rodata") => false,
+            ".gdb_index" | ".llvm.lto" | ".llvmbc" | ".rmeta" | ".rustc" | ".stabstr" => false,
+            name if name.starts_with(".debug_") => false,
             _ => return None,
         };
         let is_plain = section.compression(endian, file).is_ok_and(|it| it.is_none());

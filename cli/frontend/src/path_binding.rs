@@ -11,6 +11,35 @@ pub const RUN_PATH: &str = "a run path";
 /// Text of [`PathBinding::CrossesRoot`].
 pub const CROSSES_ROOT: &str = "a link or `..` that crosses the root";
 
+/// Paths that may differ from those of a plain build, so that copies of a project share more steps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum PathMapping {
+    /// None.
+    #[default]
+    Off,
+    /// Those in debug information, and in the messages of failed assertions and panics.
+    Debug,
+    /// Also `__FILE__`, which becomes relative to the root.
+    All,
+}
+
+impl PathMapping {
+    /// Returns true if shared outputs have [the neutral root](crate::own_paths).
+    pub fn is_on(self) -> bool {
+        self != Self::Off
+    }
+}
+
+impl From<bool> for PathMapping {
+    fn from(map_paths: bool) -> Self {
+        if map_paths { Self::All } else { Self::Off }
+    }
+}
+
+/// Advice for a step that only [`PathMapping::All`] would share.
+pub const RELATIVE_NAMES: &str = "map-paths = true, which makes __FILE__ relative,";
+
 /// Reason why other copies of a project cannot use a result. Its text appears in the build's report.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Error)]
 #[non_exhaustive]
@@ -108,6 +137,18 @@ pub enum PathBinding {
     /// This variable contains the path.
     #[error("{0}")]
     Variable(String),
+    /// A source expands its own path, but only for the messages of assertions.
+    #[error("__FILE__")]
+    Assertion,
+    /// No build could write its root into the output.
+    #[error("debug information that mesh cannot rewrite")]
+    OpaqueFormat,
+    /// GCC compresses its intermediate code, from which a link takes paths for debug information and for sanitizers.
+    #[error("GCC's -flto")]
+    CompressedCode,
+    /// The code of a crate may read the path of one of its sources.
+    #[error("file!() or Location::caller()")]
+    RustFileName,
 }
 
 /// Change with which other copies of a project can use a result. Its text is the advice.
@@ -130,13 +171,18 @@ static REMEDIES: [(PathBinding, PathRemedy); 10] = [
     (PathBinding::Preprocessing, PathRemedy::MapPaths),
     (PathBinding::IntermediateCode, PathRemedy::MapPaths),
     (PathBinding::FileMacro, PathRemedy::MapPaths),
-    (PathBinding::FunctionMacro, PathRemedy::MapPaths),
+    (PathBinding::Assertion, PathRemedy::MapPaths),
     (PathBinding::RunPath, PathRemedy::MapPaths),
     (PathBinding::RustDebugInformation, PathRemedy::MapPaths),
     (PathBinding::CrateMetadata, PathRemedy::MapPaths),
 ];
 
 impl PathBinding {
+    /// Returns true if [`PathMapping::All`] removes this reason, but [`PathMapping::Debug`] does not.
+    pub fn needs_relative_names(&self) -> bool {
+        matches!(self, Self::FileMacro | Self::Preprocessing)
+    }
+
     /// Returns the change that removes this reason, if there is one.
     pub fn remedy(&self) -> Option<PathRemedy> {
         REMEDIES.iter().find(|(binding, _)| binding == self).map(|(_, remedy)| *remedy)

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
+use mesh_frontend::PathMapping;
 use mesh_protocol::disclosure::Names;
 
 use super::{StartArgs, WorkArgs};
@@ -56,12 +57,13 @@ pub(crate) struct BuildArgs {
     /// Root directory of the project; results do not depend on its path (default: that of version control)
     #[arg(long, value_name = "DIR")]
     pub(crate) root: Option<PathBuf>,
-    /// Replace the path of the project in debug information, __FILE__ and run paths
+    /// Share debug builds between checkouts: debug, true or false
     ///
-    /// Such results can then be reused in other directories, and by other members. A project turns
-    /// this on with map-paths = true in the section `[build]` of its .mesh.toml.
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
-    pub(crate) map_paths: Option<bool>,
+    /// With debug, a program sees the same paths as after a plain build, except in failed assertions and
+    /// panics. With true or no value, __FILE__ is relative to the root. A project sets
+    /// map-paths = "debug" in the section `[build]` of its .mesh.toml.
+    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = parse_mapping)]
+    pub(crate) map_paths: Option<PathMapping>,
     /// Cache the results of this tool, such as perl or javac, and let other members run it
     ///
     /// Its results must not depend on the time or on random numbers. The build has to find it through PATH.
@@ -73,6 +75,13 @@ pub(crate) struct BuildArgs {
     /// Build command with its arguments
     #[arg(required = true, last = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
+}
+
+fn parse_mapping(text: &str) -> Result<PathMapping, &'static str> {
+    match text {
+        "debug" => Ok(PathMapping::Debug),
+        _ => text.parse::<bool>().map(Into::into).map_err(|_| "expected debug, true or false"),
+    }
 }
 
 fn parse_name(name: &str) -> Result<OsString, &'static str> {
@@ -87,8 +96,8 @@ pub(crate) struct InferArgs {
     #[arg(long, value_name = "DIR")]
     pub(crate) root: Option<PathBuf>,
     /// Replace the path of the project in results, as for `mesh build`
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
-    pub(crate) map_paths: Option<bool>,
+    #[arg(long, value_name = "MODE", num_args = 0..=1, require_equals = true, default_missing_value = "true", value_parser = parse_mapping)]
+    pub(crate) map_paths: Option<PathMapping>,
     /// Print only errors, and the output of the build
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) quiet: Option<bool>,

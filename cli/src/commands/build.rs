@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mesh_frontend::PathMapping;
 use mesh_node::driver::Offload;
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
@@ -30,7 +31,12 @@ pub(crate) fn make(args: &MakeArgs) -> Result<u8, CliError> {
     let command =
         Vec::from_iter(std::iter::once("make".into()).chain(args.arguments.iter().cloned()));
     let settings = BuildSettings::of(&config_of(&command)?, BuildFlags::default());
-    run(&options(command, &settings)?, &WorkArgs::default(), Verbosity::of(settings.quiet.value))
+    run(
+        &options(command, &settings)?,
+        settings.map_paths.value,
+        &WorkArgs::default(),
+        Verbosity::of(settings.quiet.value),
+    )
 }
 
 pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
@@ -48,7 +54,7 @@ pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
     let rule = Arc::new(settings.send.watched_rule(&variables, settings.local.value)?);
     let rerun = default.rerun || args.no_cache;
     let options = BuildOptions { targets: targets.cloned(), mode, root, rule, rerun, ..default };
-    run(&options, &args.work, Verbosity::of(settings.quiet.value))
+    run(&options, settings.map_paths.value, &args.work, Verbosity::of(settings.quiet.value))
 }
 
 pub(crate) fn infer(args: &InferArgs) -> Result<u8, CliError> {
@@ -56,16 +62,25 @@ pub(crate) fn infer(args: &InferArgs) -> Result<u8, CliError> {
     let default = options(args.command.clone(), &settings)?;
     let (mode, root) = (ExecutionMode::OnUse, checked_root(args.root.clone().or(default.root))?);
     let options = BuildOptions { targets: Some(Vec::new()), mode, root, ..default };
-    run(&options, &WorkArgs::default(), Verbosity::of(settings.quiet.value))
+    run(
+        &options,
+        settings.map_paths.value,
+        &WorkArgs::default(),
+        Verbosity::of(settings.quiet.value),
+    )
 }
 
-/// Reads the settings of the project around the working directory, or else of the one that a command builds.
+/// Reads the settings of the project around the working directory, or else of the one that a command builds. The
+/// restrictions of both apply.
 fn config_of(command: &[OsString]) -> Result<Config, CliError> {
     let config = Config::of_project()?;
-    match config::sources_beside(&mesh_supervisor::directory_of(command)) {
-        Some(sources) if !config.has_project() => config.with_project(&sources),
-        _ => Ok(config),
-    }
+    let directory = mesh_supervisor::directory_of(command);
+    mesh_store::privacy::absorb(&directory);
+    let config = match config::sources_beside(&directory) {
+        Some(sources) if !config.has_project() => config.with_project(&sources)?,
+        _ => config,
+    };
+    Ok(if directory == Path::new(".") { config } else { config.restricted_by(&directory) })
 }
 
 fn checked_root(root: Option<PathBuf>) -> Result<Option<PathBuf>, CliError> {
@@ -96,10 +111,11 @@ pub(crate) fn serve_calls(args: &ServeCallsArgs) -> Result<u8, CliError> {
         rule: Arc::new(Rule { inherited: None, ..(*default.rule).clone() }),
         ..default
     };
-    run(&options, &WorkArgs::default(), Verbosity::Quiet)
+    run(&options, settings.map_paths.value, &WorkArgs::default(), Verbosity::Quiet)
 }
 
 fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOptions, CliError> {
+    settings.send.obey();
     let prefer = members::preferred_in(settings)?;
     if let Some(path) =
         settings.watch.value.iter().find(|name| name.is_empty() || name.contains('/'))
@@ -108,8 +124,11 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
         return Err(error.hint("give the name by which the build finds the tool in PATH"));
     }
     let around_both = || config::common_root(&mesh_supervisor::directory_of(&command));
-    let root =
-        settings.root.value.clone().or_else(|| settings.map_paths.value.then(around_both)?);
+    let root = settings
+        .root
+        .value
+        .clone()
+        .or_else(|| settings.map_paths.value.is_on().then(around_both)?);
     Ok(BuildOptions {
         watched: settings.watch.value.clone(),
         offers: Some(Offers::default()),
@@ -120,7 +139,7 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
         resources: ExecutionResources { prefer, ..settings.resources() },
         bind: settings.bind.value,
         root,
-        map_paths: settings.map_paths.value,
+        map_paths: settings.map_paths.value.is_on(),
         rerun: config::must_rerun(),
         service: None,
         sandbox: settings.sandbox(),
@@ -159,13 +178,18 @@ pub(crate) fn warning_without_workers() -> Option<String> {
 }
 
 /// Runs a build, and runs it again if results of a volunteer that it has used are withdrawn.
-fn run(options: &BuildOptions, work: &WorkArgs, verbosity: Verbosity) -> Result<u8, CliError> {
+fn run(
+    options: &BuildOptions,
+    mapping: PathMapping,
+    work: &WorkArgs,
+    verbosity: Verbosity,
+) -> Result<u8, CliError> {
     let is_repeatable =
         options.mode != ExecutionMode::OnUse && reliance::is_incremental(&options.command);
     let mut options = options.clone();
     let mut repeats = if is_repeatable { REPEATS_MAX } else { 0 };
     loop {
-        if let Some(code) = run_once(&options, work, verbosity, repeats > 0)? {
+        if let Some(code) = run_once(&options, mapping, work, verbosity, repeats > 0)? {
             return Ok(code);
         }
         repeats -= 1;
@@ -177,6 +201,7 @@ fn run(options: &BuildOptions, work: &WorkArgs, verbosity: Verbosity) -> Result<
 /// Returns the exit code; `None` if the build must run again, which `may_repeat` allows.
 fn run_once(
     options: &BuildOptions,
+    mapping: PathMapping,
     work: &WorkArgs,
     verbosity: Verbosity,
     may_repeat: bool,
@@ -209,8 +234,9 @@ fn run_once(
             None => account.list_in(home),
         }
     }
-    let ended = supervise(options, store.as_ref(), &console);
+    let ended = supervise(options, mapping, store.as_ref(), &console);
     console.finish();
+    store.iter().for_each(|store| super::withheld::note_refusals(store, &console));
     let root = ended.as_ref().ok().and_then(|it| it.root.clone()).unwrap_or_default();
     let summary = account.close(store.as_ref().ok(), &root);
     // Threads of an interrupted build may still use the store.
@@ -311,6 +337,7 @@ fn meet_team(options: &BuildOptions, console: &BuildConsole) -> Option<Misses> {
 
 fn supervise(
     options: &BuildOptions,
+    mapping: PathMapping,
     store: Result<&Store, &CliError>,
     console: &BuildConsole,
 ) -> Result<BuildEnd, CliError> {
@@ -318,7 +345,14 @@ fn supervise(
     let ended = match store {
         Ok(store) => {
             let console: Arc<dyn mesh_supervisor::Presenter> = Arc::new(console.clone());
-            mesh_supervisor::supervise(options, &home::directory()?, store, &console, runtime)
+            mesh_supervisor::supervise_with(
+                options,
+                mapping,
+                &home::directory()?,
+                store,
+                &console,
+                runtime,
+            )
         }
         Err(error) => runtime.block_on(mesh_supervisor::plain(options, console, error)),
     };

@@ -1,5 +1,6 @@
 //! Settings in effect: flags override the environment, which overrides the file, which overrides defaults.
 
+use mesh_frontend::PathMapping;
 use mesh_node::driver::Offload;
 use mesh_node::net::swarm::{RelayLimits, SwarmConfig};
 use mesh_node::node::{NodeOptions, cores};
@@ -144,7 +145,7 @@ pub(crate) struct BuildFlags {
     pub(crate) keep_going: Option<bool>,
     pub(crate) eager: Option<bool>,
     pub(crate) no_bind: Option<bool>,
-    pub(crate) map_paths: Option<bool>,
+    pub(crate) map_paths: Option<PathMapping>,
     pub(crate) quiet: Option<bool>,
 }
 

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use mesh_frontend::PathMapping;
 use mesh_node::net::swarm::{can_announce, check_address};
 use mesh_protocol::disclosure::Names;
 use mesh_protocol::limits;
@@ -88,6 +89,11 @@ macro_rules! forms {
 
 forms! {
     Switch: bool = syntax::switch;
+    Mapping: PathMapping = |it| match it.as_str() {
+        Some("debug") => Ok(PathMapping::Debug),
+        _ => syntax::boolean(it, r#""debug", true or false"#).map(Into::into),
+    },
+        write: |it| if *it == PathMapping::Debug { json!("debug") } else { json!(it.is_on()) };
     MemberName: String = |it| {
         text(it, "1 to 64 bytes", |name| (1..=limits::MEMBER_NAME_BYTES).contains(&name.len()))
     };

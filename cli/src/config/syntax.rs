@@ -127,7 +127,12 @@ pub(super) fn key<'de, D: Deserializer<'de>, T>(
 
 /// Checks a boolean.
 pub(super) fn switch(value: &Value) -> Result<bool, String> {
-    value.as_bool().ok_or_else(|| wrong_kind(value, Value::is_bool, "true or false"))
+    boolean(value, "true or false")
+}
+
+/// Checks a boolean of a setting with these allowed values.
+pub(super) fn boolean(value: &Value, allowed: &str) -> Result<bool, String> {
+    value.as_bool().ok_or_else(|| wrong_kind(value, Value::is_bool, allowed))
 }
 
 /// Checks a whole number.

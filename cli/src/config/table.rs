@@ -1,5 +1,6 @@
 //! The table of all settings. [`mod@super::section`] explains an entry.
 
+use mesh_frontend::PathMapping;
 use mesh_node::net::swarm::RelayLimits;
 use mesh_node::node::{NodeOptions, cores};
 use mesh_protocol::limits;
@@ -286,10 +287,10 @@ section! {
         default: None,
         page: ["`--root`", r#"absolute path, or `""` for the root of version control"#, r#"`""`"#],
     }
-    "map-paths" => map_paths: Switch {
+    "map-paths" => map_paths: Mapping {
         given: flag(flags.map_paths),
-        default: false,
-        page: ["`--map-paths`", "true or false", "false"],
+        default: PathMapping::Off,
+        page: ["`--map-paths`", r#"[`"debug"`, true](../build.md#share-results-between-checkouts) or false"#, "false"],
     }
     "watch" => watch: Tools {
         default: vec![mesh_supervisor::KNOWN_TOOLS.to_owned()],

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mesh_events::{LocalCause, ReturnCause};
-use mesh_frontend::PathRemedy;
+use mesh_frontend::{PathRemedy, RELATIVE_NAMES};
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
@@ -210,6 +210,24 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
+    /// Returns the advice that helps most of the path-bound steps.
+    pub(crate) fn path_advice(&self) -> Option<String> {
+        let (_, best) = self.advice.iter().map(|(advice, count)| (count, advice)).max()?;
+        let maps = PathRemedy::MapPaths.to_string();
+        if *best != maps && best != RELATIVE_NAMES {
+            return Some(best.clone());
+        }
+        let debug = self
+            .advice
+            .get(&maps)
+            .map(|count| format!("map-paths = \"debug\" in .mesh.toml would share {count}"));
+        let all = self
+            .advice
+            .get(RELATIVE_NAMES)
+            .map(|count| format!("{RELATIVE_NAMES} would share {count} more"));
+        Some(Vec::from_iter(debug.into_iter().chain(all)).join("; "))
+    }
+
     /// Returns the number of runs on other members, and the number of these members.
     pub(crate) fn elsewhere(&self) -> (u64, usize) {
         let others = || self.shares.iter().filter(|(at, share)| at.is_some() && share.executed > 0);
@@ -365,14 +383,8 @@ impl fmt::Display for Summary {
         }
         let path_bound: u64 = self.path_bound.values().sum();
         if path_bound > 0 {
-            match self.advice.iter().map(|(advice, count)| (count, advice)).max() {
-                Some((count, hint)) if *hint == PathRemedy::MapPaths.to_string() => {
-                    write!(
-                        f,
-                        "{path_bound} path-bound (map-paths = true in .mesh.toml would share {count}), "
-                    )?;
-                }
-                Some((_, hint)) => write!(f, "{path_bound} path-bound ({hint}), ")?,
+            match self.path_advice() {
+                Some(hint) => write!(f, "{path_bound} path-bound ({hint}), ")?,
                 None => write!(f, "{path_bound} path-bound, ")?,
             }
         }
@@ -433,7 +445,7 @@ mod tests {
         summary.path_bound = BTreeMap::from([("-g".to_owned(), 5), ("a link".to_owned(), 2)]);
         summary.advice =
             [(PathRemedy::MapPaths.to_string(), 5), ("see --root".to_owned(), 2)].into();
-        let gain = "map-paths = true in .mesh.toml would share 5";
+        let gain = "map-paths = \"debug\" in .mesh.toml would share 5";
         let line = line.replace("4 machines", &format!("7 path-bound ({gain}), 4 machines"));
         assert_eq!(summary.to_string(), line);
         summary.advice = [("use $ORIGIN in run paths".to_owned(), 7)].into();

@@ -14,7 +14,6 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 
 use mesh_events::LocalCause;
-use mesh_frontend::PathRemedy;
 
 use crate::commands::counted;
 use crate::commands::members::{self, Names};
@@ -206,13 +205,7 @@ impl<'a> Closing<'a> {
     fn path_dependence(&self) -> Option<String> {
         let all = Some(self.summary.path_bound.values().sum::<u64>())
             .filter(|it| *it > 0 && self.has_succeeded)?;
-        let advice = match self.summary.advice.iter().map(|(advice, count)| (count, advice)).max() {
-            Some((count, advice)) if *advice == PathRemedy::MapPaths.to_string() => {
-                format!("; map-paths = true in .mesh.toml would share {count}")
-            }
-            Some((_, advice)) => format!("; {advice}"),
-            None => String::new(),
-        };
+        let advice = self.summary.path_advice().map(|it| format!("; {it}")).unwrap_or_default();
         Some(format!("{} cacheable only at this path{advice}", counted(all, "step")))
     }
 }

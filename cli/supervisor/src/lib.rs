@@ -37,13 +37,14 @@ pub use mesh_interposer::frame::SOCKET_VARIABLE;
 pub use mode::ExecutionMode;
 pub use output::presenter::Presenter;
 pub use pass::SANDBOX_FAILED;
-pub use prediction::{PredictedStep, Unmodelled, predict};
+pub use prediction::{PredictedStep, Unmodelled, predict, predict_with};
 pub use project::BESIDE_ROOT;
 pub use released::{Console, DriverOptions, run, run_plain};
 pub use resources::ExecutionResources;
 pub use slots::build_command::jobs_limit;
 pub use supervisor::{
     BuildEnd, BuildOptions, CallService, FinishedStep, Offers, check_limits, plain, supervise,
+    supervise_with,
 };
 pub use tree_lock::directory_of;
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use mesh_frontend::{Call, Frontends, Plan, PlannedThunk, Settings, StoreFiles};
+use mesh_frontend::{Call, Frontends, PathMapping, Plan, PlannedThunk, Settings, StoreFiles};
 use mesh_node::driver::find_result;
 use mesh_protocol::name::ThunkName;
 use mesh_recorder::{BuildError, ErrorKind};
@@ -41,9 +41,19 @@ pub fn predict(
     map_paths: bool,
     call: &Call,
 ) -> Result<Result<PredictedStep, Unmodelled>, BuildError> {
-    let relocation = project::relocation(root);
+    predict_with(store, root, map_paths.into(), call)
+}
+
+/// Predicts a call with any mapping.
+pub fn predict_with(
+    store: &Store,
+    root: &Path,
+    mapping: PathMapping,
+    call: &Call,
+) -> Result<Result<PredictedStep, Unmodelled>, BuildError> {
+    let (relocation, map_paths) = (project::relocation(root), mapping.is_on());
     let settings = Settings { relocation: relocation.clone(), map_paths, ..Settings::default() };
-    let frontends = Frontends::new(settings);
+    let frontends = Frontends::new(settings).with_mapping(mapping);
     let files = StoreFiles::new(store.clone()).with_mapped_root(map_paths.then_some(root));
     let planned = match frontends.plan(call, &files) {
         Plan::Thunk(planned) => *planned,

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use interruption::Interruption;
+use mesh_frontend::PathMapping;
 use mesh_node::node::raise_open_files;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::relocation::Relocation;
@@ -154,6 +155,18 @@ pub fn supervise(
     console: &Arc<dyn Presenter>,
     runtime: Runtime,
 ) -> Result<BuildEnd, BuildError> {
+    supervise_with(options, options.map_paths.into(), home, store, console, runtime)
+}
+
+/// Runs a build with a mapping in place of [`BuildOptions::map_paths`].
+pub fn supervise_with(
+    options: &BuildOptions,
+    mapping: PathMapping,
+    home: &Path,
+    store: &Store,
+    console: &Arc<dyn Presenter>,
+    runtime: Runtime,
+) -> Result<BuildEnd, BuildError> {
     let builds = home.join("builds");
     files::create_private_directory(&builds).map_err(BuildError::io(&builds))?;
     let builds = builds.canonicalize().map_err(BuildError::io(&builds))?;
@@ -185,6 +198,7 @@ pub fn supervise(
                 Arc::clone(console),
                 home,
                 options,
+                mapping,
                 tools,
             )
         });

@@ -126,7 +126,10 @@ fn without_the_setting_the_closing_line_says_what_it_would_share() {
         "first",
         "mesh make -s CFLAGS=-g; mv u0.o kept; make -s CFLAGS=-g; cmp u0.o kept",
     );
-    assert!(said.contains("2 path-bound (map-paths = true in .mesh.toml would share 2)"), "{said}");
+    assert!(
+        said.contains("2 path-bound (map-paths = \"debug\" in .mesh.toml would share 2)"),
+        "{said}"
+    );
     checkouts.write("first", [(".mesh.toml", "[build]\nslots = 1\n")]);
     let refused = checkouts.shell(&user, "first", &format!("REPORT=-; {MAKE}"));
     assert!(refused.stderr.contains(":2: build.slots is no setting of a project"), "{refused:?}");

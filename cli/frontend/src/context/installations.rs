@@ -12,6 +12,7 @@ use mesh_protocol::relocation::{Installation, Installations};
 use mesh_protocol::thunk::Source;
 
 use super::Context;
+use crate::path_binding::PathMapping;
 use crate::toolchain::closure::Closure;
 
 /// Returns the directory that contains the installation of a program, unless that belongs to the system. `called` may be
@@ -34,7 +35,7 @@ impl Context<'_> {
 
     /// Lets the installation of the program move, and the packages of Cargo. Call it before any input is added.
     pub(crate) fn move_installations(&mut self) {
-        let Some(root) = self.view.root().filter(|_| self.map_paths) else { return };
+        let Some(root) = self.view.root().filter(|_| self.maps_paths()) else { return };
         let packages = self.cargo_home();
         let real = self.program.canonicalize().unwrap_or_default();
         let found = [
@@ -51,10 +52,16 @@ impl Context<'_> {
         self.view.install(installations);
     }
 
+    /// Returns true if a path would be another one in a sandbox, and a program must not see that.
+    pub(crate) fn is_moving(&self, path: &str) -> bool {
+        self.view.names_root(path)
+            || self.mapping == PathMapping::Debug && self.view.installations().are_in(path)
+    }
+
     /// Returns the directories that compilers replace in their outputs, with the replacements. Of two that match, the
     /// later one counts.
     pub(crate) fn mapped_directories<'s>(&'s self, for_root: &'s str) -> Vec<(&'s str, &'s str)> {
-        let Some(relocation) = self.view.relocation().filter(|_| self.map_paths) else {
+        let Some(relocation) = self.view.relocation().filter(|_| self.maps_paths()) else {
             return Vec::new();
         };
         let installed = self.view.installations().directories();

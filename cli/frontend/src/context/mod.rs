@@ -1,5 +1,6 @@
 //! State that all models need while they plan one call.
 
+mod embedded;
 mod installations;
 pub(crate) mod layout;
 pub(crate) mod projects;
@@ -25,13 +26,13 @@ use crate::disk_cache::DiskCache;
 use crate::lex::tokens::Symbols;
 use crate::link::crates::ContentCache;
 use crate::overwrite::{self, OutputKind, OverwriteMode};
-use crate::own_paths::NEUTRAL_ROOT;
-use crate::path_binding::{PathBinding, PathUse};
+use crate::path_binding::{PathBinding, PathMapping, PathUse};
 use crate::plan::{Call, FileSource, Files, PlannedOutput, PlannedThunk, Settings};
 use crate::reason::{LocalReason, PlanResult, check_process_file, is_of_sandbox};
 use crate::scan::evaluation::dialect::Dialects;
 use crate::tool::is_program;
 use crate::toolchain::closure::{Closure, Closures, Roots};
+use crate::toolchain::debug_format::DebugFormats;
 use crate::toolchain::prefix::Prefixes;
 use crate::toolchain::probe::{Prober, QueryCache};
 use crate::toolchain::sysroot::SysrootCache;
@@ -63,6 +64,7 @@ pub(crate) struct Caches {
     texts: texts::Texts,
     pub(crate) symbols: Symbols,
     pub(crate) dialects: Dialects,
+    pub(crate) debug_formats: DebugFormats,
     /// True once a call had `-flto`.
     pub(crate) has_intermediate_code: AtomicBool,
 }
@@ -134,7 +136,10 @@ pub(crate) struct Context<'a> {
     /// Directories of the project in which a link finds libraries through the run path of another one. The library in the
     /// sandbox may have the neutral path, so that the linker needs an option.
     pub(crate) run_path_directories: Vec<String>,
-    map_paths: bool,
+    /// Mapping of this step.
+    pub(crate) mapping: PathMapping,
+    /// True if files of the build may differ from their stored contents by [their root](crate::own_paths).
+    has_own_paths: bool,
     rule: &'a Rule,
 }
 
@@ -193,30 +198,20 @@ impl<'a> Context<'a> {
             path_dependence: PathUse::No,
             has_source_beside_root: false,
             run_path_directories: Vec::new(),
-            map_paths: settings.map_paths,
+            mapping: settings.map_paths.into(),
+            has_own_paths: settings.map_paths,
             rule: &settings.rule,
         })
     }
 
-    /// Returns the options that replace the path of the project in the output, if that is wanted.
-    /// gfortran warns about the option for macros.
-    pub(crate) fn path_maps(&self, has_fortran: bool) -> Vec<String> {
-        let options = |kind: &'static str, for_root| {
-            let maps = self.mapped_directories(for_root).into_iter();
-            maps.map(move |(old, new)| format!("-f{kind}-prefix-map={old}={new}"))
-        };
-        let of_macros = options("macro", ".").filter(|_| !has_fortran);
-        of_macros.chain(options("debug", NEUTRAL_ROOT)).collect()
-    }
-
     /// Returns true if the user accepts other paths in debug information.
     pub(crate) fn maps_paths(&self) -> bool {
-        self.map_paths
+        self.mapping.is_on()
     }
 
     /// Lets the output have the real paths, as without `map-paths`.
     pub(crate) fn keep_paths(&mut self) {
-        self.map_paths = false;
+        self.mapping = PathMapping::Off;
     }
 
     /// Records that the output depends on the path of the project, or may do so.
@@ -226,9 +221,9 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Sets the method to find headers.
-    pub(crate) fn with_scanning(self, scanning: HeaderDiscovery) -> Self {
-        Self { scanning, ..self }
+    /// Sets the method to find headers, and the paths that may change.
+    pub(crate) fn with(self, scanning: HeaderDiscovery, mapping: PathMapping) -> Self {
+        Self { scanning, mapping, has_own_paths: mapping.is_on(), ..self }
     }
 
     /// Returns a prober that asks tools about themselves in the environment of this call.

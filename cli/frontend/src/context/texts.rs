@@ -117,7 +117,10 @@ impl Context<'_> {
         let made = Arc::new(make(&bytes));
         // The file may have changed since it was hashed. The result must not be cached under the
         // old name then.
-        if ValueName::of(&bytes) == name {
+        let has_own_root = self.has_own_paths
+            && crate::own_paths::may_have_paths(&bytes)
+            && self.view.source(real)? == *file;
+        if has_own_root || ValueName::of(&bytes) == name {
             cache.write().insert(key, Arc::clone(&made));
         } else {
             self.has_read_changed_file.set(true);

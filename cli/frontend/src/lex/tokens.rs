@@ -29,6 +29,7 @@ known_symbols! {
     HAS_INCLUDE "__has_include" HAS_INCLUDE_NEXT "__has_include_next"
     FILE "__FILE__" BASE_FILE "__BASE_FILE__" BUILTIN_FILE "__builtin_FILE"
     SOURCE_LOCATION "__builtin_source_location" PRETTY_FUNCTION "__PRETTY_FUNCTION__"
+    EXTENSION "__extension__" FPRINTF "fprintf" STDERR "stderr" ABORT "abort" SEMICOLON ";"
     DATE "__DATE__" TIME "__TIME__" TIMESTAMP "__TIMESTAMP__"
     LINE "__LINE__" COUNTER "__COUNTER__" INCLUDE_LEVEL "__INCLUDE_LEVEL__" FILE_NAME "__FILE_NAME__"
 }

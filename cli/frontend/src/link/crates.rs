@@ -12,14 +12,19 @@ use std::path::Path;
 use std::sync::Arc;
 
 use aho_corasick::AhoCorasick;
+use mesh_protocol::relocation::Installation;
 
 use crate::context::Context;
 use crate::context::texts::ByContent;
+use crate::own_paths::{self, NEUTRAL_ROOT};
 use crate::plan::FileSource;
 use crate::reason::{LocalReason, PlanResult};
 
 /// Length of a suffix in hexadecimal digits.
 const DIGITS: usize = 16;
+
+/// Byte after each string in metadata.
+const END: u8 = 0xc1;
 
 type Suffix = [u8; DIGITS];
 /// "Strict version hash" (Rust Compiler Development Guide, "Libraries and metadata").
@@ -53,17 +58,19 @@ impl CrateId {
 #[derive(Debug, Default)]
 pub(crate) struct ContentCache {
     suffixes: ByContent<(), BTreeSet<Suffix>>,
+    mapped: ByContent<(), bool>,
     hashes: ByContent<(), Option<CrateHash>>,
     found: ByContent<Arc<[Vec<u8>]>, BTreeSet<usize>>,
 }
 
-/// Adds all crates that the call may load.
+/// Adds all crates that the call may load. Returns true if all libraries among them have mapped paths.
 pub(crate) fn add(
     context: &mut Context<'_>,
     externs: &[String],
     directories: &[String],
     links: bool,
-) -> PlanResult<()> {
+) -> PlanResult<bool> {
+    let mut are_mapped = context.maps_paths();
     let available = available(context, directories)?;
     let mut waiting = Vec::new();
     for path in externs {
@@ -97,12 +104,35 @@ pub(crate) fn add(
         }
         if let Some(path) = metadata.or(archive) {
             let file = context.view.source(path)?;
+            are_mapped = are_mapped && is_mapped(context, path, &file)?;
             waiting.extend(suffixes(context, path, &file)?.iter().copied().map(CrateId::Suffix));
             let found = words.occurring(context, path, &file)?;
             waiting.extend(found.iter().map(|&index| CrateId::Hash(hashes[index])));
         }
     }
-    Ok(())
+    Ok(are_mapped)
+}
+
+/// Returns true if the metadata of a crate have a mapped path for its directory.
+fn is_mapped(context: &Context<'_>, path: &str, file: &FileSource) -> PlanResult<bool> {
+    let search = |bytes: &[u8]| {
+        let own = own_paths::padded(context.view.root().unwrap_or_default());
+        let packages = format!("{}/", Installation::Packages.mapped_path());
+        [&own, NEUTRAL_ROOT, &packages].iter().any(|it| has_string(bytes, it))
+    };
+    Ok(*context.by_content(&context.caches.contents.mapped, path, file, (), search)?)
+}
+
+/// Returns true if metadata have a string with this beginning. Its length precedes it as LEB128.
+fn has_string(metadata: &[u8], beginning: &str) -> bool {
+    memchr::memmem::find_iter(metadata, beginning).any(|at| {
+        let (before, rest) = metadata.split_at(at);
+        match rest.iter().take(1 << 14).position(|byte| *byte == END) {
+            Some(length @ ..0x80) => before.ends_with(&[length as u8]),
+            Some(length) => before.ends_with(&[length as u8 | 0x80, (length >> 7) as u8]),
+            None => false,
+        }
+    })
 }
 
 /// Returns the files of all crates in these directories.
@@ -132,8 +162,6 @@ fn available(
 fn hash_of(library: &[u8]) -> Option<CrateHash> {
     /// Beginning of the metadata, before the byte with their version.
     const MAGIC: &[u8] = b"rust\0\0\0";
-    /// Byte after each string.
-    const END: u8 = 0xc1;
     memchr::memmem::find_iter(library, MAGIC).find_map(|start| {
         let metadata = &library[start..];
         let position = u64::from_le_bytes(*metadata.get(MAGIC.len() + 1..)?.first_chunk()?);

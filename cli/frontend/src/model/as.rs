@@ -62,7 +62,7 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     let debugs = |word: &str| ["-g", "--g", "--debug"].iter().any(|it| word.starts_with(it));
     if words.iter().any(|word| debugs(word) || compresses(word)) {
         // Debug information contains the working directory.
-        context.depend_on_path(PathUse::Bound(PathBinding::DebugInformation));
+        context.depend_on_path(PathUse::Bound(PathBinding::OpaqueFormat));
     }
     let mut search = SearchPath::default();
     for directory in &arguments.directories {

@@ -35,7 +35,7 @@ use crate::context::{Context, Draft};
 use crate::diagnostics::DiagnosticFormat;
 use crate::link::intermediate_code;
 use crate::overwrite::{OutputKind, OverwriteMode};
-use crate::path_binding::{PathBinding, PathUse};
+use crate::path_binding::{PathBinding, PathMapping};
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 use crate::scan::search::{self, SearchLanguage};
@@ -47,6 +47,7 @@ use linking::link;
 pub(super) use linking::link_for;
 pub(super) use modules::plan_scan;
 use named_files::{add_read_files, use_header_beside};
+use path_dependence::{Compile, Maps};
 
 /// Path in the sandbox of the specs file that describes the processor of the requester.
 const NATIVE_SPECS: &str = "/tmp/.mesh-native.specs";
@@ -124,13 +125,11 @@ fn plan_with(
     }
     let SpelledOut { mut words, specs } =
         native::spell_out(&context.prober(), &compiler, given, &call)?;
-    // A step for coverage stays at its path anyway, and clang would map the names in its notes.
-    if (!call.sources.is_empty() || call.link_time) && !call.coverage_notes {
-        // Options of the call come later, and take precedence.
-        words.splice(..0, context.path_maps(call.has_fortran_source()));
-    }
-    let is_changed =
-        !call.native.is_empty() || call.precompiled.is_some() || words.len() != given.len();
+    let maps = Maps::of(&context, &call);
+    let is_changed = !call.native.is_empty()
+        || call.precompiled.is_some()
+        || words.len() != given.len()
+        || context.mapping == PathMapping::All;
     if call.database.is_some() && is_changed {
         // It would contain the words that replace those of the call.
         return Err(LocalReason::Option("-MJ".to_owned()).into());
@@ -176,13 +175,10 @@ fn plan_with(
         }
     }
     let all_words = with_configured(&configured, &words);
-    if let Some(dependence) = path_dependence::find(&context, kind, &call, &all_words) {
-        context.depend_on_path(dependence);
-    }
-    if kind == CompilerKind::Clang && call.precompiles {
-        // It has the absolute paths of all headers.
-        context.depend_on_path(PathUse::Bound(PathBinding::PrecompiledHeader));
-    }
+    let compile = Compile { compiler: &compiler, kind, call: &call, words: &all_words };
+    let maps = compile.settle(&mut context, maps);
+    // Options of the call come later, and take precedence.
+    words.splice(..0, maps);
     if call.listing.is_some() {
         // It cuts long lines, and so may have parts of a path.
         context.view.pin_if(true);

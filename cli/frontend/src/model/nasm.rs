@@ -7,7 +7,7 @@ use super::{check_probe, check_temporary, finish_utility};
 use crate::context::Context;
 use crate::lex::nasm::NasmDirectives;
 use crate::overwrite::{OutputKind, OverwriteMode};
-use crate::path_binding::{PathBinding, PathUse};
+use crate::path_binding::{PathBinding, PathMapping, PathUse};
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult, check_process_file};
 use crate::tool::Tool;
@@ -183,9 +183,10 @@ pub(super) fn plan(
         return Err(LocalReason::Environment("NASMENV".to_owned()).into());
     }
     if words.iter().any(|word| word.starts_with("-g")) {
-        context.depend_on_path(match context.maps_paths() {
+        let is_elf = words.iter().any(|word| word.trim_start_matches("-f").starts_with("elf"));
+        context.depend_on_path(match context.mapping == PathMapping::All && is_elf {
             true => PathUse::DebugInformation,
-            false => PathUse::Bound(PathBinding::DebugInformation),
+            false => PathUse::Bound(PathBinding::OpaqueFormat),
         });
     }
     let mut search = vec![context.cwd];
@@ -272,6 +273,8 @@ impl Scan<'_, '_> {
             self.context.view.add(&resolved, is_text)?;
             if is_text {
                 self.waiting.push(resolved);
+            } else {
+                self.context.check_embedded(&resolved.real)?;
             }
         }
         Ok(())

@@ -16,6 +16,8 @@ struct Arguments {
     inputs: Vec<String>,
     /// True if symbols get the path of the source as their name.
     names_source: bool,
+    /// True if the output may have another format than the source.
+    converts: bool,
     deterministic: Option<bool>,
 }
 
@@ -125,6 +127,8 @@ fn parse(words: &[String]) -> PlanResult<Arguments> {
                 let value = value.ok_or_else(|| LocalReason::MissingArgument(word.clone()))?;
                 found.names_source |=
                     value == "binary" && !matches!(option, "-O" | "--output-target");
+                found.converts |=
+                    matches!(option, "-F" | "-I" | "-O") || option.ends_with("target");
                 if FILES.contains(&option) {
                     let file = value.split_once('=').map_or(value, |(_, file)| file);
                     found.inputs.push(file.to_owned());
@@ -149,8 +153,9 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     if context.maps_paths() && words.iter().any(|word| word.starts_with(DEBUG_LINK)) {
         return Err(LocalReason::Option(DEBUG_LINK.to_owned()).into());
     }
-    for file in &arguments.inputs {
-        context.input(file)?;
+    for file in arguments.inputs.iter().chain(arguments.converts.then_some(&arguments.source)) {
+        let (resolved, _) = context.input(file)?;
+        context.check_embedded(&resolved.real)?;
     }
     let is_absolute = arguments.source.starts_with('/');
     if arguments.names_source && is_absolute {

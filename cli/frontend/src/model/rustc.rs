@@ -7,6 +7,7 @@
 
 mod expansion;
 mod native;
+mod paths;
 mod sources;
 mod tokens;
 
@@ -21,7 +22,6 @@ use crate::call::rustc::{Arguments, Product, library_name, parse};
 use crate::context::{Context, Draft};
 use crate::link::crates;
 use crate::overwrite::{OutputKind, OverwriteMode};
-use crate::path_binding::{PathBinding, PathUse};
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 use crate::toolchain::closure::{is_loadable, loader_directories};
@@ -82,7 +82,12 @@ pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResu
     context.move_installations();
     native::spell_out(&context, &arguments, &mut words)?;
     let links = arguments.links();
-    crates::add(&mut context, &arguments.externs, &arguments.dependencies, arguments.bundles())?;
+    let loads_mapped = crates::add(
+        &mut context,
+        &arguments.externs,
+        &arguments.dependencies,
+        arguments.bundles(),
+    )?;
     sysroot::add(&mut context, arguments.target.as_deref(), links)?;
     let reads = sources::add(&mut context, &words, &arguments)?;
     let environment = environment(&context, &reads, links)?;
@@ -92,11 +97,17 @@ pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResu
     }
     outputs(&mut context, &arguments)?;
     note_absolute_paths(&context, &arguments, &reads, &environment);
-    path_dependence(&mut context, &arguments, &environment);
+    let unit = paths::Crate {
+        arguments: &arguments,
+        words: &words,
+        reads: &reads,
+        environment: &environment,
+        loads_mapped,
+    };
+    let maps = unit.settle(&mut context);
     let mut all = vec![context.program.to_string_lossy().into_owned()];
     all.extend(words);
-    let maps = context.mapped_directories(crate::own_paths::NEUTRAL_ROOT).into_iter();
-    all.extend(maps.map(|(old, new)| format!("--remap-path-prefix={old}={new}")));
+    all.extend(maps);
     let description = format!("rustc {}", arguments.crate_name);
     let mut planned = context.finish(Draft {
         arguments: all,
@@ -262,38 +273,6 @@ fn note_absolute_paths(
             context.view.note_content_path(path);
         }
     }
-}
-
-/// Records whether the outputs contain the path of the project. The metadata of a crate name its
-/// sources, and debug information names the working directory. Constants and macros can compute anything from a
-/// variable with that path.
-fn path_dependence(
-    context: &mut Context<'_>,
-    arguments: &Arguments,
-    environment: &BTreeMap<String, String>,
-) {
-    if arguments.has_run_path && arguments.links() {
-        // It may lead from the output to the toolchain.
-        context.view.pin_if(true);
-        context.depend_on_path(PathUse::Bound(PathBinding::RustRunPath));
-    }
-    if context.maps_paths() {
-        return;
-    }
-    let Some(relocation) = context.view.relocation() else { return };
-    let is_in_project = relocation.is_in(&context.view.path_of(context.cwd));
-    let is_program = arguments.products().iter().all(|(product, path)| match product {
-        Product::DependencyFile | Product::DebugPackage => true,
-        Product::Linked => !path.ends_with(".so"),
-        Product::Metadata | Product::Archive => false,
-    });
-    let reason = match environment.iter().find(|(_, value)| relocation.is_in(value)) {
-        _ if is_in_project && arguments.has_debug => PathBinding::RustDebugInformation,
-        _ if is_in_project && !is_program => PathBinding::CrateMetadata,
-        Some((variable, _)) => PathBinding::Variable(variable.clone()),
-        None => return,
-    };
-    context.depend_on_path(PathUse::Bound(reason));
 }
 
 #[cfg(test)]

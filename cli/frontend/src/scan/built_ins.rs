@@ -22,13 +22,16 @@ impl BuiltIns {
     pub(crate) const CLOCK: Self = Self(8);
     /// `__TIMESTAMP__`.
     pub(crate) const TIMESTAMP: Self = Self(16);
+    /// One of [`Self::PATHS`] that only the message of a failed assertion shows.
+    pub(crate) const ASSERTION: Self = Self(32);
     pub(crate) const PATHS: Self = Self(Self::FILE.0 | Self::OTHER_FILE.0);
     pub(crate) const TIMES: Self = Self(Self::CLOCK.0 | Self::TIMESTAMP.0);
 
     pub(super) fn of(symbol: Symbol) -> Self {
         match symbol {
             Symbol::FILE => Self::FILE,
-            Symbol::BASE_FILE | Symbol::BUILTIN_FILE | Symbol::SOURCE_LOCATION => Self::OTHER_FILE,
+            Symbol::BASE_FILE | Symbol::BUILTIN_FILE => Self::OTHER_FILE,
+            Symbol::SOURCE_LOCATION => Self::OTHER_FILE | Self::FUNCTION,
             Symbol::PRETTY_FUNCTION => Self::FUNCTION,
             Symbol::DATE | Symbol::TIME => Self::CLOCK,
             Symbol::TIMESTAMP => Self::TIMESTAMP,

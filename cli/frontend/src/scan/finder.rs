@@ -12,6 +12,7 @@ use mesh_protocol::thunk::Source;
 use serde::{Deserialize, Serialize};
 
 use super::SearchPath;
+use crate::context::Context;
 use crate::plan::FileSource;
 use crate::reason::{LocalReason, PlanResult, check_process_file};
 use crate::view::{DirId, ResolvedPath, View};
@@ -306,12 +307,17 @@ impl<'s> Finder<'s> {
     }
 
     /// Adds the used files to a view.
-    pub(super) fn finish(self, view: &mut View<'_>) {
-        self.content_path.iter().for_each(|path| view.note_content_path(path));
+    pub(super) fn finish(self, context: &mut Context<'_>) -> PlanResult<()> {
+        self.content_path.iter().for_each(|path| context.view.note_content_path(path));
         let found = self.lookups.iter().filter_map(|lookup| lookup.found.as_ref());
         for found in found.filter(|found| found.role.get() != Role::Unused) {
-            view.add_known(&found.resolved, &found.file, found.role.get() == Role::Header);
+            let is_header = found.role.get() == Role::Header;
+            if !is_header {
+                context.check_embedded(&found.resolved.real)?;
+            }
+            context.view.add_known(&found.resolved, &found.file, is_header);
         }
+        Ok(())
     }
 }
 

@@ -211,7 +211,7 @@ impl Scan<'_, '_, '_> {
         text: &Arc<Directives>,
     ) -> PlanResult<()> {
         self.findings.add_mentions(real, text, self.view.root());
-        let mentioned = self.findings.used | BuiltIns::FILE.only_if(self.findings.has_assert);
+        let mentioned = self.findings.used | BuiltIns::ASSERTION.only_if(self.findings.has_assert);
         if matches!(self.method, Method::Alone) && mentioned.intersects(self.unit.watched) {
             return Err(self.computed_at(at));
         }

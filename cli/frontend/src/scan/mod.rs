@@ -26,6 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::call::location::belongs_to_compiler;
 use crate::context::Context;
 use crate::lex::{Directives, SourceSyntax};
+use crate::path_binding::PathMapping;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
 use crate::view::{DirId, View, is_below};
 pub(crate) use built_ins::BuiltIns;
@@ -170,7 +171,10 @@ impl<'u> Unit<'u> {
         let places = (view.root(), view.path_of(context.cwd), paths, sources, forced, looked_up);
         let macros = (given, predefined.map(|it| &it.facts), preprocessor);
         let rules = (syntax, is_preprocessed, is_clang, precompiled, watched, asks_compiler);
-        Digest::of(format!("{:?}", (places, macros, rules)).as_bytes())
+        Digest::of(
+            format!("{:?}", (places, macros, rules, context.mapping, view.installations()))
+                .as_bytes(),
+        )
     }
 }
 
@@ -181,6 +185,8 @@ struct Findings {
     used: BuiltIns,
     /// True if it may also use `__FILE__` through `assert`.
     has_assert: bool,
+    /// True if an evaluation has looked for such uses.
+    knows_assertions: bool,
     /// True if a file mentions [`BuiltIns::OTHER_FILE`], be it one of the compiler.
     names_other_file: bool,
     /// True if it may use the time of the build, also through a name that `##` composes.
@@ -214,6 +220,9 @@ impl Findings {
         // A toolchain may have it in its sysroot.
         if real.ends_with("/usr/include/assert.h") && root.is_none_or(|it| !is_below(real, it)) {
             self.has_assert = true;
+        } else if text.names_other_file {
+            // A default argument has the place of the caller, and its signature.
+            self.used |= BuiltIns::PATHS | BuiltIns::FUNCTION;
         } else if (text.names_file || text.names_function) && !belongs_to_compiler(real, root) {
             // The headers of a compiler use these names only in their own functions.
             self.used |= BuiltIns::FILE.only_if(text.names_file);
@@ -235,7 +244,9 @@ impl Findings {
         context.has_typographic_quotes |= self.has_typographic_quotes;
         context.file_name_uses.is_named |= uses(BuiltIns::PATHS);
         context.file_name_uses.is_in_types |= uses(BuiltIns::FUNCTION);
-        context.file_name_uses.has_assert |= self.has_assert;
+        context.file_name_uses.has_assert |= self.has_assert && !self.knows_assertions;
+        context.file_name_uses.includes_assert |= self.has_assert;
+        context.file_name_uses.is_asserted |= uses(BuiltIns::ASSERTION);
         self.duplicates.iter().try_for_each(|it| duplicates::check(&mut context.view, it, is_clang))
     }
 }
@@ -258,7 +269,7 @@ pub(crate) fn add(context: &mut Context<'_>, unit: &Unit<'_>, ask: Ask<'_>) -> P
                 findings
             }
         };
-    finder.finish(&mut context.view);
+    finder.finish(context)?;
     findings.apply(context, unit.is_clang)
 }
 
@@ -270,9 +281,12 @@ fn scan(
 ) -> PlanResult<Findings> {
     if unit.preprocessor.is_some() {
         finder.restart();
-        match follow(context, unit, finder, Method::Alone, ask) {
-            Err(FrontendError::Local(LocalReason::ComputedInclude(_))) => finder.restart(),
-            other => return other,
+        // Only an evaluation finds a name that `##` composes from short parts.
+        if context.mapping != PathMapping::Debug || !unit.watched.intersects(BuiltIns::PATHS) {
+            match follow(context, unit, finder, Method::Alone, ask) {
+                Err(FrontendError::Local(LocalReason::ComputedInclude(_))) => finder.restart(),
+                other => return other,
+            }
         }
         if let Some(findings) = scan_by_evaluation(context, unit, finder, ask)? {
             return Ok(findings);
@@ -288,18 +302,18 @@ fn scan_by_evaluation(
     finder: &mut Finder<'_>,
     ask: Ask<'_>,
 ) -> PlanResult<Option<Findings>> {
-    let paths = unit.watched & BuiltIns::PATHS;
+    let paths = unit.watched & (BuiltIns::PATHS | BuiltIns::ASSERTION);
     let watch = Watch { in_project: paths, everywhere: BuiltIns::NONE };
     let Some(first) = evaluate(context, unit, finder, watch)? else { return Ok(None) };
     let mut findings = follow(context, unit, finder, Method::Evaluated(&first), ask)?;
     if findings.has_precompiled {
         return Ok(Some(findings));
     }
-    findings.has_assert &= paths == BuiltIns::NONE;
+    findings.knows_assertions = paths.intersects(BuiltIns::ASSERTION);
     findings.used =
         findings.used.without(paths) | BuiltIns::OTHER_FILE.only_if(findings.names_other_file);
     // The other names count in the text of any file. That is much more, so only a mention makes it worth reading.
-    let open = if first.expanded == BuiltIns::NONE { unit.watched } else { BuiltIns::TIMES };
+    let open = unit.watched.without(paths.only_if(first.expanded.intersects(BuiltIns::PATHS)));
     let watch = Watch { in_project: BuiltIns::NONE, everywhere: findings.used & open };
     if watch.everywhere != BuiltIns::NONE
         && let Some(second) = evaluate(context, unit, finder, watch)?

@@ -1,6 +1,7 @@
 //! Tools of this machine: their programs, their libraries, and what they print about themselves.
 
 pub(crate) mod closure;
+pub(crate) mod debug_format;
 pub(crate) mod elf;
 pub(crate) mod native;
 mod packaged;

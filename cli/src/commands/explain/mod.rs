@@ -192,7 +192,8 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
     let mut environment: BTreeMap<String, String> = variables.collect();
     environment.insert("PATH".to_owned(), path.to_string_lossy().into_owned());
     let settings = BuildSettings::of(&Config::of_project()?, BuildFlags::default());
-    let around_both = || settings.map_paths.value.then(|| config::common_root(&directory))?;
+    let around_both =
+        || settings.map_paths.value.is_on().then(|| config::common_root(&directory))?;
     let root = settings
         .root
         .value
@@ -200,7 +201,7 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
         .unwrap_or_else(|| mesh_recorder::root_of(&directory));
     let arguments = words.to_vec();
     let call = Call { program, arguments, working_directory: directory, environment, input: None };
-    let step = match mesh_supervisor::predict(store, &root, settings.map_paths.value, &call)? {
+    let step = match mesh_supervisor::predict_with(store, &root, settings.map_paths.value, &call)? {
         Ok(step) => step,
         Err(mesh_supervisor::Unmodelled { reason, is_watched }) => {
             let is_named = |name: &String| {
@@ -423,7 +424,8 @@ pub(super) fn differences(store: &Store, old: &Thunk, new: &Thunk) -> Vec<String
     let (before, after) = (&old.spec().function, &new.spec().function);
     let [(had, had_maps), (has, has_maps)] = [old, new].map(arguments);
     if had_maps.is_empty() != has_maps.is_empty() {
-        lines.push(format!("map-paths is now {}", !has_maps.is_empty()));
+        let when = if has_maps.is_empty() { "no longer" } else { "now" };
+        lines.push(format!("map-paths {when} applies to it"));
     }
     lines.extend(has.difference(&had).map(|word| format!("new argument: {word}")));
     lines.extend(had.difference(&has).map(|word| format!("argument removed: {word}")));

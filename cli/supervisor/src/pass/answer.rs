@@ -152,6 +152,7 @@ impl Answerer<'_> {
 
     /// Counts a local call, and lets the real tool take over.
     fn local(&self, call: &Call, pid: Pid, cause: LocalCause, reason: impl Display) -> CallReply {
+        self.pass.own_local_call(call, pid);
         self.pass.context.local_calls.report(Some(pid), &call.arguments, cause, reason);
         CallReply::Local(text(&call.program))
     }
@@ -319,6 +320,7 @@ impl Answerer<'_> {
         let planning = events.planning();
         let (name, bytes) =
             planned.thunk.encode().map_err(|error| BuildError::new(ErrorKind::Internal, error))?;
+        self.pass.own_step(call, pid, name, &planned);
         events.emit(&Event::Planned(name, planned.description.clone()));
         let rules = origin.output_rules(call, &planned);
         self.pass.context.revoke_earlier_result(name)?;
@@ -352,7 +354,7 @@ impl Answerer<'_> {
         let path_bound = self.pass.context.path_dependence(&planned);
         let path_bound = path_bound.or_else(|| project::other_obstacle(&planned));
         if let Some(reason) = &path_bound {
-            let advice = self.pass.context.path_remedy(&planned).map(|it| it.to_string());
+            let advice = self.pass.context.path_advice(&planned);
             events.emit(&Event::PathBound { reason: reason.clone(), advice });
         }
         self.pass.context.record_step(FinishedStep {

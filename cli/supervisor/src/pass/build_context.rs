@@ -7,13 +7,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use mesh_events::{Event, Events};
-use mesh_frontend::{Frontends, Inode, PathBinding, PathRemedy, PlannedThunk, Settings};
+use mesh_frontend::{
+    Frontends, Inode, PathBinding, PathMapping, PathRemedy, PlannedThunk, RELATIVE_NAMES, Settings,
+};
 use mesh_node::driver::Offload;
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::relocation::Relocation;
 use mesh_protocol::sched::force::ForcePolicy;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::Span;
+use mesh_recorder::flows::Flows;
 use mesh_recorder::{BuildError, ErrorKind};
 use mesh_runner::{OffloadPolicy, Reach, Session, SessionOptions};
 use mesh_sandbox::BestEngine;
@@ -44,6 +47,8 @@ pub(crate) struct BuildContext {
     pub(super) watched: Vec<String>,
     /// Rule for what leaves this machine.
     pub(crate) rule: Arc<mesh_protocol::disclosure::Rule>,
+    /// Restricted data in the processes that run as if mesh were absent.
+    pub(super) flows: Mutex<Flows>,
     /// Options of the session of each pass.
     session: SessionOptions,
     pub(crate) events: Events,
@@ -52,7 +57,7 @@ pub(crate) struct BuildContext {
     pub(crate) root: PathBuf,
     /// Relocation of the project, so that its path does not matter.
     pub(crate) relocation: Option<Arc<Relocation>>,
-    maps_paths: bool,
+    mapping: PathMapping,
     pub(crate) console: Arc<dyn Presenter>,
     pub(crate) tools: InterposedTools,
     /// Open files that the build inherits beside its standard streams, by their descriptors.
@@ -86,6 +91,7 @@ impl BuildContext {
         console: Arc<dyn Presenter>,
         home: &Path,
         options: &BuildOptions,
+        mapping: PathMapping,
         tools: InterposedTools,
     ) -> Result<Self, BuildError> {
         let start = std::env::current_dir().unwrap_or_default();
@@ -96,7 +102,7 @@ impl BuildContext {
         let settings = Settings {
             hidden_directories: tools.hidden.clone(),
             relocation: relocation.clone(),
-            map_paths: options.map_paths,
+            map_paths: mapping.is_on(),
             home: Some(home.to_owned()),
             rule: Arc::clone(&options.rule),
         };
@@ -119,11 +125,12 @@ impl BuildContext {
             ..SessionOptions::new(home.to_owned(), Arc::clone(&options.rule), events.clone())
         };
         Ok(Self {
+            flows: Flows::new(store.privacy(), store.privacy().inquiry().of_process()).into(),
             recorder: mesh_runner::recorder(&store, home, &options.rule),
             store,
             engine,
             workers: Workers::new(options.has_workers),
-            frontends: Frontends::new(settings),
+            frontends: Frontends::new(settings).with_mapping(mapping),
             home: home.to_owned(),
             watched: options.watched.clone(),
             rule: Arc::clone(&options.rule),
@@ -132,7 +139,7 @@ impl BuildContext {
             events,
             root,
             relocation,
-            maps_paths: options.map_paths,
+            mapping,
             console,
             tools,
             inherited: super::stdin::inherited(),
@@ -175,7 +182,7 @@ impl BuildContext {
 
     /// Returns the root, if outputs have the neutral one in its place.
     pub(crate) fn mapped_root(&self) -> Option<&str> {
-        self.relocation.as_ref().filter(|_| self.maps_paths).map(|it| it.root().as_str())
+        self.relocation.as_ref().filter(|_| self.mapping.is_on()).map(|it| it.root().as_str())
     }
 
     /// Returns the bytes of the file for an output, and their digest.
@@ -183,16 +190,20 @@ impl BuildContext {
         &self,
         name: ValueName,
     ) -> Result<(ObjectReader, Digest), BuildError> {
-        Ok(crate::placeholder::open_output(&self.store, name, self.mapped_root())?)
+        crate::placeholder::open_exact(&self.store, name, self.mapped_root())
     }
 
     /// Returns the change with which other copies of the project could use the result of a call.
-    pub(crate) fn path_remedy(&self, planned: &PlannedThunk) -> Option<PathRemedy> {
+    pub(crate) fn path_advice(&self, planned: &PlannedThunk) -> Option<String> {
+        let binding = planned.path_binding.as_ref();
         match planned.path_remedy().filter(|_| self.relocation.is_some())? {
-            PathRemedy::MapPaths if self.maps_paths => {
-                (planned.path_binding == Some(PathBinding::RunPath)).then_some(PathRemedy::Origin)
+            PathRemedy::MapPaths if binding?.needs_relative_names() => {
+                (self.mapping != PathMapping::All).then(|| RELATIVE_NAMES.to_owned())
             }
-            remedy => Some(remedy),
+            PathRemedy::MapPaths if self.mapping.is_on() => {
+                (*binding? == PathBinding::RunPath).then(|| PathRemedy::Origin.to_string())
+            }
+            remedy => Some(remedy.to_string()),
         }
     }
 

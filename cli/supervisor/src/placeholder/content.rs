@@ -4,6 +4,7 @@ use std::io::Read as _;
 
 use mesh_frontend::own_paths;
 use mesh_protocol::name::{Digest, ValueName};
+use mesh_recorder::{BuildError, ErrorKind};
 use mesh_store::{ObjectReader, Store, StoreError};
 
 /// Size of the largest output into which the root is written. Its tool has needed more memory than that.
@@ -20,14 +21,36 @@ pub fn open_output(
     let Some(root) = root.filter(|_| may_have_paths(store, object)) else {
         return Ok((store.open_checked(object)?, object));
     };
+    let (bytes, content) = with_root(store, object, root)?;
+    Ok((ObjectReader::held(bytes), content))
+}
+
+/// The same, but refuses an output in which the neutral root would remain. The real tool then has to run.
+pub(crate) fn open_exact(
+    store: &Store,
+    name: ValueName,
+    root: Option<&str>,
+) -> Result<(ObjectReader, Digest), BuildError> {
+    let Some(root) = root else { return Ok(open_output(store, name, None)?) };
+    let (bytes, content) = with_root(store, name.digest(), root)?;
+    if own_paths::is_left(&bytes) {
+        return Err(BuildError::new(
+            ErrorKind::Data,
+            "its output has a mapped path that mesh cannot rewrite",
+        ));
+    }
+    Ok((ObjectReader::held(bytes), content))
+}
+
+fn with_root(store: &Store, object: Digest, root: &str) -> Result<(Vec<u8>, Digest), StoreError> {
     let mut bytes = store.read(object, BYTES_MAX)?;
     if !own_paths::in_file(&mut bytes, root) {
-        return Ok((ObjectReader::held(bytes), object));
+        return Ok((bytes, object));
     }
     let content = Digest::of(&bytes);
     // Later builds then have the same steps as a first one.
     store.set_origin(content, object);
-    Ok((ObjectReader::held(bytes), content))
+    Ok((bytes, content))
 }
 
 fn may_have_paths(store: &Store, object: Digest) -> bool {

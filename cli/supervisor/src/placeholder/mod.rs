@@ -27,6 +27,7 @@ use mesh_protocol::name::{Digest, OutputRef};
 use mesh_store::ObjectReader;
 use parking_lot::Mutex;
 
+pub(crate) use self::content::open_exact;
 pub use self::content::open_output;
 use crate::undo::journal::Journal;
 use crate::undo::{Intent, Lease, UndoLog};

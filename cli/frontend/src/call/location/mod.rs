@@ -6,7 +6,7 @@ use mesh_protocol::relocation::{Installations, Relocation};
 
 use super::options::{Invocation, Mode};
 use super::table::{self, Meaning};
-use crate::path_binding::PathBinding;
+use crate::path_binding::{PathBinding, PathMapping};
 use crate::view::is_below;
 use prefix_maps::{DEBUG_MAPS, MACRO_MAPS, is_mapped};
 
@@ -39,12 +39,16 @@ const RECORDING_LINK: &[&str] = &["-soname", "-h", "-Map", "--Map"];
 pub(crate) struct FileNameUses {
     /// It may expand `__FILE__`, or something with the same effect.
     pub(crate) is_named: bool,
-    /// It includes `assert.h`, and may therefore do the same.
+    /// It does so for the message of an assertion.
+    pub(crate) is_asserted: bool,
+    /// It includes `assert.h`.
+    pub(crate) includes_assert: bool,
+    /// It does so, and it is not known whether it has assertions.
     pub(crate) has_assert: bool,
     /// It may use `__PRETTY_FUNCTION__`, in which clang names lambdas by their place.
     pub(crate) is_in_types: bool,
-    /// The search path for headers names a directory of the project by its absolute path.
-    pub(crate) has_absolute_headers: bool,
+    /// A source or a directory of headers has an absolute path that moves.
+    pub(crate) has_moving_paths: bool,
 }
 
 /// Result of looking for the path of the project in the output of a call.
@@ -68,16 +72,17 @@ pub(crate) fn path_dependence(
     words: &[String],
     uses: FileNameUses,
     relocation: &Relocation,
+    mapping: PathMapping,
 ) -> Found {
     let is_mapped = |options: &[&str]| is_mapped(words, options, relocation);
-    let is_mapped_everywhere = || {
-        let sanitizes = words.iter().any(|word| word.starts_with("-fsanitize"));
-        is_mapped(DEBUG_MAPS) && is_mapped(MACRO_MAPS) && !sanitizes
-    };
+    let maps_debug = mapping.is_on() || is_mapped(DEBUG_MAPS);
+    let maps_macros = mapping == PathMapping::All || is_mapped(MACRO_MAPS);
+    let maps_assertions = mapping.is_on() || maps_macros;
     let mut named = call.sources.iter().map(|source| &source.path).chain(&call.forced);
-    let is_absolute = uses.has_absolute_headers || named.any(|path| relocation.is_in(path));
+    let is_absolute = uses.has_moving_paths || named.any(|path| relocation.is_in(path));
     let is_deriving = |word: &&String| DERIVING.iter().any(|name| word.starts_with(name));
-    let deriving = words.iter().find(is_deriving).filter(|_| is_absolute).cloned();
+    let deriving =
+        words.iter().find(is_deriving).filter(|_| is_absolute || call.link_time).cloned();
     let recording = words.iter().find(|word| is_recording(word)).cloned();
     // The reasons that no map removes come first, so that the advice to map paths holds.
     let recording = match call {
@@ -88,18 +93,17 @@ pub(crate) fn path_dependence(
         _ => recording.or_else(|| recorded_word(words, relocation)).map(PathBinding::Argument),
     };
     let recording = recording.or_else(|| match call {
-        _ if debugs(call, words) && !is_mapped(DEBUG_MAPS) => {
+        _ if debugs(call, words) && !maps_debug => {
             Some(deriving.clone().map_or(PathBinding::DebugInformation, PathBinding::Argument))
         }
         // Intermediate code is compressed, so that no search would find the path in it.
-        _ if call.link_time && !is_mapped_everywhere() => Some(PathBinding::IntermediateCode),
+        _ if call.link_time && !(maps_debug && maps_assertions) => {
+            Some(PathBinding::IntermediateCode)
+        }
         _ => has_run_path(call, relocation).then_some(PathBinding::RunPath),
     });
     if let Some(reason) = recording {
         return Found::Dependence(reason);
-    }
-    if call.link_time {
-        return Found::IntermediateCode;
     }
     // The paths in that file are converted.
     if call.writes_text() {
@@ -109,7 +113,7 @@ pub(crate) fn path_dependence(
     let writes_paths = (call.mode == Mode::Preprocess || call.prints())
         && !call.syntax_only
         && words.iter().any(|it| relocation.is_in(it));
-    if writes_paths && !is_mapped(MACRO_MAPS) {
+    if writes_paths && !maps_macros {
         return Found::Dependence(PathBinding::Preprocessing);
     }
     if let Some(option) = deriving {
@@ -119,13 +123,16 @@ pub(crate) fn path_dependence(
     if is_absolute && uses.is_in_types {
         return Found::Dependence(PathBinding::FunctionMacro);
     }
-    if is_absolute && !is_mapped(MACRO_MAPS) {
-        let asserts = uses.has_assert && !call.defines.iter().any(|it| it.starts_with("NDEBUG"));
-        if uses.is_named || asserts {
-            return Found::FileName;
-        }
+    let asserts = uses.is_asserted || uses.has_assert && !disables_assertions(call);
+    if is_absolute && (uses.is_named && !maps_macros || asserts && !maps_assertions) {
+        return Found::FileName;
     }
-    Found::Nothing
+    if call.link_time { Found::IntermediateCode } else { Found::Nothing }
+}
+
+/// Returns true if the call defines `NDEBUG`.
+pub(crate) fn disables_assertions(call: &Invocation) -> bool {
+    call.defines.iter().any(|it| it.starts_with("NDEBUG"))
 }
 
 /// Returns true for the path of a header that comes with a compiler outside of the project.
@@ -200,7 +207,7 @@ pub(crate) fn uses_directory(call: &Invocation, words: &[String], maps_paths: bo
 }
 
 /// Returns true if the call writes new debug information.
-fn debugs(call: &Invocation, words: &[String]) -> bool {
+pub(crate) fn debugs(call: &Invocation, words: &[String]) -> bool {
     let for_assembler = words.iter().filter_map(|word| word.strip_prefix("-Wa,"));
     let mut for_assembler = for_assembler.flat_map(|words| words.split(','));
     let is_debug = |word: &str| word.starts_with("-g") || word.starts_with("--g");
@@ -259,7 +266,7 @@ mod tests {
                 Found::Nothing,
             ),
             ("-c /home/p/a.c", named, Found::FileName),
-            ("-c a.c", FileNameUses { has_absolute_headers: true, ..named }, Found::FileName),
+            ("-c a.c", FileNameUses { has_moving_paths: true, ..named }, Found::FileName),
             ("-c /home/p/a.c", asserts, Found::FileName),
             ("-DNDEBUG -c /home/p/a.c", asserts, Found::Nothing),
             ("-M -MT /home/p/a.o a.c", none, yes(PathBinding::Preprocessing)),
@@ -276,7 +283,7 @@ mod tests {
             (
                 "-flto -fsanitize=undefined -ffile-prefix-map=/home/p=. -c a.c",
                 none,
-                yes(PathBinding::IntermediateCode),
+                argument("-fsanitize=undefined"),
             ),
             ("-fsanitize=address -c a.c", none, Found::Nothing),
             ("-fsanitize=address -c /home/p/a.c", none, argument("-fsanitize=address")),
@@ -303,7 +310,7 @@ mod tests {
         ] {
             let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
             let call = parse(&words, false).unwrap();
-            let found = path_dependence(&call, &words, uses, &relocation);
+            let found = path_dependence(&call, &words, uses, &relocation, PathMapping::Off);
             assert_eq!(found, wanted, "{line}");
         }
     }

@@ -16,6 +16,11 @@ pub(super) fn is_mapped(words: &[String], options: &[&str], relocation: &Relocat
     words.iter().filter_map(old).any(|is_root| is_root)
 }
 
+/// Returns true if the call itself replaces the root in `__FILE__`.
+pub(crate) fn maps_macros(words: &[String], relocation: &Relocation) -> bool {
+    is_mapped(words, MACRO_MAPS, relocation)
+}
+
 /// Returns the first option that would have another effect in the relocated project. `paths` returns those that the
 /// call uses. Compilers compare characters, not components: a map for `/p` also changes `/p-build/a.c`.
 pub(crate) fn unstable_map<'w, 'p, P: Iterator<Item = &'p str>>(

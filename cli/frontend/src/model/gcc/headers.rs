@@ -39,6 +39,8 @@ pub(super) fn add(
         given.push_str(&macros::directive_of_option(definition));
     }
     given.extend(context.call.input.as_deref());
+    let mut named = call.sources.iter().map(|source| &source.path).chain(&call.forced);
+    context.file_name_uses.has_moving_paths |= named.any(|path| context.is_moving(path));
     let mut searches = BTreeMap::new();
     for source in &call.sources {
         let (language, syntax, preprocessed) = match source.language {
@@ -131,8 +133,8 @@ fn check_clock(context: &Context<'_>, definition: &str) -> PlanResult<()> {
 
 pub(super) fn directories(context: &mut Context<'_>, list: &[String]) -> Vec<crate::view::DirId> {
     let find = |path: &String| {
-        let (found, is_absolute) = (context.directory(path), context.view.names_root(path));
-        context.file_name_uses.has_absolute_headers |= is_absolute;
+        let (found, is_absolute) = (context.directory(path), context.is_moving(path));
+        context.file_name_uses.has_moving_paths |= is_absolute;
         context.absolute_directories.extend(found.filter(|_| is_absolute));
         found
     };

@@ -14,6 +14,7 @@ use std::process::Command;
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
+use super::paths::Sights;
 use crate::call::rustc::without_emits;
 use crate::context::Context;
 use crate::reason::{LocalReason, PlanResult};
@@ -34,6 +35,8 @@ pub(super) struct Reads {
     pub(super) files: BTreeSet<String>,
     /// Names of variables, also of those that are not set.
     pub(super) variables: BTreeSet<String>,
+    /// Known only with `map-paths`.
+    pub(super) sights: Sights,
 }
 
 /// Expands the crate of a call with these arguments. Changes no file of the build.
@@ -52,6 +55,9 @@ pub(super) fn run(context: &Context<'_>, words: &[String]) -> PlanResult<Reads> 
         .current_dir(&context.call.working_directory)
         .env_clear()
         .envs(variables.filter(|(name, _)| !JOBSERVER.contains(&name.as_str())))
+        // Only an unstable option prints the expanded code.
+        .args(context.maps_paths().then_some("-Zunpretty=expanded"))
+        .envs(context.maps_paths().then_some(("RUSTC_BOOTSTRAP", "1")))
         // As standard input, the library needs no directory that allows programs.
         .env("LD_PRELOAD", "/proc/self/fd/0")
         .stdin(guard)
@@ -63,6 +69,10 @@ pub(super) fn run(context: &Context<'_>, words: &[String]) -> PlanResult<Reads> 
         return Err(
             LocalReason::Unclear("the crate has errors before its types are checked").into()
         );
+    }
+    if context.maps_paths() {
+        reads.sights =
+            Sights::of(context, &String::from_utf8_lossy(&output.stdout), &reads.variables);
     }
     reads.add_list(&mesh_store::files::read(list.path(), LIST_BYTES_MAX).map_err(failed)?)?;
     Ok(reads)

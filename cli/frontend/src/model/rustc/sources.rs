@@ -14,7 +14,7 @@ use mesh_protocol::thunk::Source;
 use mesh_store::{files, times};
 
 use super::expansion::{self, GUARD, Reads};
-use super::{OF_THE_COMPILER, tokens};
+use super::{OF_THE_COMPILER, paths, tokens};
 use crate::call::rustc::Arguments;
 use crate::context::Context;
 use crate::plan::FileSource;
@@ -37,7 +37,8 @@ pub(super) fn add(
     words: &[String],
     arguments: &Arguments,
 ) -> PlanResult<Reads> {
-    let call = format!("{:?}", (&context.program, &context.call.working_directory, words));
+    let moved = (context.maps_paths(), context.view.root(), context.view.installations());
+    let call = format!("{:?}", (&context.program, &context.call.working_directory, words, moved));
     let key = Digest::of(call.as_bytes());
     let base = base_of(context, call)?;
     let look = || match read_tokens(context, arguments) {
@@ -47,6 +48,7 @@ pub(super) fn add(
     let (state, reads) = find(context, look, &base, key)?;
     for path in &reads.files {
         let resolved = context.resolve(path)?;
+        context.check_embedded(&resolved.real)?;
         context.view.add(&resolved, true)?;
     }
     match state_of(context, &base, &reads)? == state {
@@ -67,7 +69,8 @@ fn read_tokens(context: &Context<'_>, arguments: &Arguments) -> Option<Reads> {
     version.split(' ').nth(1).filter(|number| !number.contains('-'))?;
     let directory = &context.call.working_directory;
     let read = |path: &Path| {
-        String::from_utf8(files::read_followed(&directory.join(path), SOURCE_BYTES_MAX).ok()?).ok()
+        let bytes = files::read_followed(&directory.join(path), SOURCE_BYTES_MAX).ok()?;
+        String::from_utf8(bytes).ok().filter(|text| !(context.maps_paths() && paths::may_see(text)))
     };
     tokens::reads(arguments, read, |path| directory.join(path).exists())
 }
@@ -80,8 +83,8 @@ fn find(
     key: Digest,
 ) -> PlanResult<(String, Reads)> {
     let mut before = None;
-    if let Some((state, files, variables)) = context.disk_cache().get(key) {
-        let reads = Reads { files, variables };
+    if let Some((state, files, variables, sights)) = context.disk_cache().get(key) {
+        let reads = Reads { files, variables, sights };
         before = state_of(context, base, &reads).ok();
         if before.as_ref() == Some(&state) {
             return Ok((state, reads));
@@ -93,7 +96,7 @@ fn find(
         let state = state_of(context, base, &reads)?;
         // Otherwise, rustc may have read another version of a file than the state has.
         if before.as_ref() == Some(&state) || were_at_rest(context, &reads, started) {
-            context.disk_cache().put(key, &(&state, &reads.files, &reads.variables));
+            context.disk_cache().put(key, &(&state, &reads.files, &reads.variables, reads.sights));
             return Ok((state, reads));
         }
         before = Some(state);

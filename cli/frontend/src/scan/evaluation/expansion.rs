@@ -39,6 +39,8 @@ pub(super) struct Macros<'s> {
     pub(super) defined: HashMap<Symbol, Arc<Definition>>,
     /// The built-in names that the last expansion has met.
     pub(super) met: BuiltIns,
+    /// The built-in names that were operands of `#` or `##` in it.
+    pub(super) consumed: BuiltIns,
     /// Macros whose expansions are being read.
     active: Vec<Symbol>,
     /// Names that the last expansion has looked up.
@@ -55,6 +57,7 @@ impl<'s> Macros<'s> {
             symbols,
             defined,
             met: BuiltIns::NONE,
+            consumed: BuiltIns::NONE,
             active: Vec::new(),
             consulted: Vec::new(),
             depth: 0,
@@ -71,6 +74,7 @@ impl<'s> Macros<'s> {
     ) -> Evaluated<Vec<Token>> {
         self.active.clear();
         self.consulted.clear();
+        self.consumed = BuiltIns::NONE;
         (self.met, self.depth, self.budget) = (BuiltIns::NONE, 0, *budget);
         let expanded = self.rescan(tokens, place);
         *budget = self.budget;
@@ -331,6 +335,7 @@ impl<'s> Macros<'s> {
             (_, Symbol::NOTHING) => Ok(left),
             (Symbol::NOTHING, _) => Ok(Token { is_spaced: left.is_spaced, ..right }),
             _ => {
+                self.consumed |= BuiltIns::among(&[left, right]);
                 let text = self.symbols.spelling(&[left, Token { is_spaced: false, ..right }]);
                 self.spend(text.len())?;
                 Ok(self.symbols.table().token(&text, left.is_spaced))
@@ -340,6 +345,7 @@ impl<'s> Macros<'s> {
 
     fn stringify(&mut self, tokens: &[Token]) -> Evaluated<Token> {
         self.spend(tokens.iter().map(|token| self.symbols.text(token.symbol).len()).sum())?;
+        self.consumed |= BuiltIns::among(tokens);
         let mut text = vec![b'"'];
         for byte in self.symbols.spelling(tokens) {
             text.extend(matches!(byte, b'"' | b'\\').then_some(b'\\'));

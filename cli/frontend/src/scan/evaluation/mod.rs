@@ -9,6 +9,7 @@
 //!
 //! **Non-goals:** output, and errors. The evaluation ends without a result at anything that it does not understand.
 
+mod assertions;
 pub(crate) mod dialect;
 mod expansion;
 mod expression;
@@ -201,7 +202,8 @@ impl Round<'_, '_, '_> {
     fn watched_in(&self, frame: &Frame) -> BuiltIns {
         let watched = self.watch.everywhere | self.watch.in_project.only_if(frame.is_in_project);
         // One use of the path binds the compile to it.
-        let bound = BuiltIns::PATHS.only_if(self.result.expanded.intersects(BuiltIns::PATHS));
+        let paths = BuiltIns::PATHS | BuiltIns::ASSERTION;
+        let bound = paths.only_if(self.result.expanded.intersects(BuiltIns::PATHS));
         watched.without(self.result.expanded | bound)
     }
 
@@ -289,7 +291,8 @@ impl Round<'_, '_, '_> {
     /// Returns the built-in names in the expansion of text, and in the operands of `_Pragma` there.
     fn built_ins(&mut self, tokens: &[Token]) -> Evaluated<BuiltIns> {
         let expanded = self.macros.expand(tokens, Place::Elsewhere, &mut self.text_budget)?;
-        let mut met = self.macros.met;
+        let mut met =
+            assertions::uses(&expanded, self.symbols) | (self.macros.met & self.macros.consumed);
         for call in expanded.windows(3).filter(|call| call[0].symbol == Symbol::PRAGMA) {
             let string = self.symbols.text(call[2].symbol);
             let words = string.strip_prefix(b"\"").filter(|_| call[2].symbol != Symbol::ANY_STRING);
@@ -361,7 +364,7 @@ impl Round<'_, '_, '_> {
         };
         Ok(found.map(|found| {
             let is_in_project = match found.position {
-                _ if name.starts_with('/') => view.names_root(name),
+                _ if name.starts_with('/') => self.context.is_moving(name),
                 Some(position) => search.is_in_project(position),
                 None => from.is_in_project,
             };

@@ -1,0 +1,198 @@
+//! Decides whether a crate depends on the path of its project, and which paths rustc replaces.
+//!
+//! One option replaces a path for debug information, panics, `file!()` and `Location::caller()`. A crate gets it only if its
+//! expanded code, in which no constant is folded yet, cannot see the difference. A library that asks for the place of its
+//! caller keeps its real paths, from which the crates that use it know that they have to do the same.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use mesh_protocol::relocation::Relocation;
+use serde::{Deserialize, Serialize};
+
+use super::expansion::Reads;
+use crate::call::rustc::{Arguments, Product};
+use crate::context::Context;
+use crate::own_paths::{self, NEUTRAL_ROOT};
+use crate::path_binding::{PathBinding, PathMapping, PathUse};
+use crate::toolchain::probe::ToolBinary;
+
+/// Paths that the code of a crate, or a procedural macro in it, can compute with.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Sights {
+    root: bool,
+    installation: bool,
+    caller: bool,
+}
+
+impl Sights {
+    /// Examines the expanded code of a crate, and the variables that procedural macros have read.
+    pub(super) fn of(context: &Context<'_>, code: &str, variables: &BTreeSet<String>) -> Self {
+        let texts = || variables.iter().filter_map(|name| context.variable(name)).chain([code]);
+        let names_caller = |line: &str| {
+            !line.trim_start().starts_with("//")
+                && line.split("::caller").skip(1).any(|rest| !rest.starts_with(is_of_word))
+        };
+        Self {
+            root: context.view.root().is_some_and(|root| texts().any(|it| it.contains(root))),
+            installation: texts().any(|it| context.view.installations().are_in(it)),
+            caller: code.lines().any(names_caller),
+        }
+    }
+}
+
+fn is_of_word(character: char) -> bool {
+    character.is_alphanumeric() || character == '_'
+}
+
+/// Returns false for a source that has no [`Sights`], if it reads no variable and calls only standard macros.
+pub(super) fn may_see(source: &str) -> bool {
+    source.split(|it| !is_of_word(it)).any(|word| ["caller", "dbg", "file"].contains(&word))
+}
+
+/// A call whose inputs are all in its context.
+pub(super) struct Crate<'c> {
+    pub(super) arguments: &'c Arguments,
+    pub(super) words: &'c [String],
+    pub(super) reads: &'c Reads,
+    pub(super) environment: &'c BTreeMap<String, String>,
+    /// True if all libraries that it loads have mapped paths.
+    pub(super) loads_mapped: bool,
+}
+
+impl Crate<'_> {
+    /// Records the dependence on the path, and returns the options that replace paths.
+    pub(super) fn settle(&self, context: &mut Context<'_>) -> Vec<String> {
+        let Some(relocation) = context.view.relocation() else { return Vec::new() };
+        // Further maps would override that of the call.
+        let has_own_map = context.mapping == PathMapping::Debug
+            && self.words.iter().any(|it| it.starts_with("--remap-path-prefix"));
+        let maps = if self.arguments.has_run_path && self.arguments.links() {
+            // It may lead from the output to the toolchain.
+            Err(PathBinding::RustRunPath)
+        } else if context.maps_paths() && !has_own_map && self.is_readable(relocation) {
+            self.maps(context, relocation)
+        } else {
+            context.view.pin_if(true);
+            self.plain_binding(context, relocation).map_or(Ok(Vec::new()), Err)
+        };
+        maps.unwrap_or_else(|reason| {
+            context.depend_on_path(PathUse::Bound(reason));
+            Vec::new()
+        })
+    }
+
+    /// Returns true if a build can write its root into the outputs.
+    fn is_readable(&self, relocation: &Relocation) -> bool {
+        let is_elf = |target: &String| {
+            !target.starts_with("wasm")
+                && ["-linux-", "-none", "bsd"].iter().any(|it| target.contains(it))
+        };
+        self.arguments.target.as_ref().is_none_or(is_elf)
+            && own_paths::fits(relocation.root().as_str())
+    }
+
+    fn is_program(&self) -> bool {
+        self.arguments.products().iter().all(|(product, path)| match product {
+            Product::DependencyFile | Product::DebugPackage => true,
+            Product::Linked => !path.ends_with(".so"),
+            Product::Metadata | Product::Archive => false,
+        })
+    }
+
+    fn variable_with(&self, relocation: &Relocation) -> Option<PathBinding> {
+        let (name, _) = self.environment.iter().find(|(_, value)| relocation.is_in(value))?;
+        Some(PathBinding::Variable(name.clone()))
+    }
+
+    /// Returns the reason why the outputs of a plain call depend on the root. The metadata of a crate name its sources,
+    /// and debug information names the working directory. Constants can compute anything from a variable.
+    fn plain_binding(&self, context: &Context<'_>, relocation: &Relocation) -> Option<PathBinding> {
+        let is_in_project = relocation.is_in(&context.view.path_of(context.cwd));
+        self.variable_with(relocation).or_else(|| match self.arguments.has_debug {
+            has_debug if !is_in_project || !has_debug && self.is_program() => None,
+            _ if !self.is_readable(relocation) => Some(PathBinding::OpaqueFormat),
+            true => Some(PathBinding::RustDebugInformation),
+            false => Some(PathBinding::CrateMetadata),
+        })
+    }
+
+    fn maps(
+        &self,
+        context: &Context<'_>,
+        relocation: &Relocation,
+    ) -> Result<Vec<String>, PathBinding> {
+        let (view, sights, root) = (&context.view, self.reads.sights, relocation.root().as_str());
+        let is_exact = context.mapping == PathMapping::Debug;
+        let directory = view.path_of(context.cwd);
+        let files = self.reads.files.iter();
+        let relative =
+            BTreeMap::from_iter(files.filter_map(|it| relative_map(root, &directory, it)));
+        let variable = self.variable_with(relocation);
+        if sights.root && (variable.is_some() || !relative.is_empty()) {
+            return Err(variable.unwrap_or(PathBinding::RustFileName));
+        }
+        let is_asked = is_exact && (sights.caller || !self.loads_mapped);
+        let is_own_library = relocation.is_in(&directory) && !self.is_program();
+        if is_asked
+            && (!relative.is_empty()
+                || is_own_library && (sights.caller || !exports_relative_places(context)))
+        {
+            return Err(PathBinding::RustFileName);
+        }
+        let reads_installation =
+            self.environment.values().any(|it| view.installations().are_in(it));
+        let stays = is_asked || sights.installation && (is_exact || reads_installation);
+        view.pin_if(stays);
+        let maps = context
+            .mapped_directories(NEUTRAL_ROOT)
+            .into_iter()
+            .filter(|(old, _)| !stays || *old == root);
+        let maps = maps.chain(relative.iter().map(|(old, new)| (*old, new.as_str())));
+        Ok(maps.map(|(old, new)| format!("--remap-path-prefix={old}={new}")).collect())
+    }
+}
+
+/// Returns true if this rustc is known to keep the place of generic code relative when another crate instantiates it.
+fn exports_relative_places(context: &Context<'_>) -> bool {
+    let minor = || {
+        let version =
+            context.prober().line(&ToolBinary::at(&context.program).ok()?, &["-V"]).ok()??;
+        version.split('.').nth(1)?.parse::<u32>().ok()
+    };
+    minor() >= Some(95)
+}
+
+/// Returns the map that makes an absolute source in the project relative, so that its panics do not name the neutral
+/// root. It leaves the working directory alone, from which debuggers then find the file.
+fn relative_map<'f>(root: &str, directory: &str, file: &'f str) -> Option<(&'f str, String)> {
+    let (file, directory) = (Path::new(file), Path::new(directory));
+    let is_apart =
+        |it: &&Path| it.starts_with(root) && *it != Path::new(root) && !directory.starts_with(it);
+    let old = file.ancestors().take_while(is_apart).last()?;
+    let depth = directory.strip_prefix(root).map_or(0, |it| it.components().count());
+    Some((old.to_str()?, "../".repeat(depth) + old.strip_prefix(root).ok()?.to_str()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn absolute_sources_become_relative_to_the_working_directory() {
+        for (directory, file, wanted) in [
+            ("/p", "/p/target/out/a.rs", Some(("/p/target", "target"))),
+            (
+                "/p/vendor/x",
+                "/p/vendor/x/src/a.rs",
+                Some(("/p/vendor/x/src", "../../vendor/x/src")),
+            ),
+            ("/cargo/x", "/p/target/a.rs", Some(("/p/target", "target"))),
+            ("/p", "src/a.rs", None),
+            ("/p", "/pq/a.rs", None),
+        ] {
+            let wanted = wanted.map(|(old, new)| (old, new.to_owned()));
+            assert_eq!(relative_map("/p", directory, file), wanted, "{file}");
+        }
+    }
+}
