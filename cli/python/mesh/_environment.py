@@ -109,12 +109,16 @@ def _libraries(libraries: Sequence[str] = (), program: str = "") -> Set[str]:
         variables = {"LD_TRACE_LOADED_OBJECTS": "1", "LD_PRELOAD": ":".join(libraries[start : start + 200])}
         # ldd does not start a program without libraries, which would ignore the variables.
         command, variables = (["ldd", program], {}) if program else ([_executable()], variables)
-        environment = {**os.environ, **variables}
+        environment = {**os.environ, **variables, "LD_DEBUG": "libs"}
         listed = subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, capture_output=True, check=False)
         for line in os.fsdecode(listed.stdout).splitlines():
             match = re.match(r"\s+(?:\S+ => )?(/.+) \(0x", line)
             if match and match.group(1) not in given:
                 found.add(match.group(1))
+        # The list has only one name for each file, but conda's libblas, libcblas and liblapack are links to one library.
+        files, names = set(map(os.path.realpath, found)), set(map(os.path.basename, found))
+        tried = set(re.findall(r"trying file=(/.+)", os.fsdecode(listed.stdout + listed.stderr)))
+        found.update(path for path in tried if os.path.basename(path) not in names and os.path.realpath(path) in files)
     return found
 
 
@@ -208,7 +212,7 @@ def _package(name: str, distribution: Distribution) -> Dict[str, Any]:
             _compile(root, f"{_worker.SITE}/{name}")
             return {"tree": _program.put([root])[0], "libraries": sorted(outside), "left_out": left_out}
 
-    found: Dict[str, Any] = notes().remember(f"tree package {name} {_fingerprint(paths)}", store)
+    found: Dict[str, Any] = notes().remember(f"tree package with aliases {name} {_fingerprint(paths)}", store)
     return found
 
 

@@ -113,14 +113,16 @@ def test_calls_end_without_a_namespace_for_processes():
 
 
 def test_a_library_may_be_found_under_several_spellings(tmp_path):
-    """The run paths of conda's packages lead from many directories to one."""
+    """The run paths of conda's packages lead from many directories to one, and its BLAS has several names."""
     (tmp_path / "answer.c").write_text("int answer(void) { return 42; }")
     (tmp_path / "main.c").write_text("int answer(void); int main(void) { return answer(); }")
     subprocess.run("cc -shared answer.c -o libanswer.so".split(), cwd=tmp_path, check=True)
+    (tmp_path / "libalias.so").symlink_to("libanswer.so")
+    link = "cc main.c -L. -Wl,--no-as-needed -lanswer -lalias -Wl,-rpath,$ORIGIN/.. -o".split()
     programs = [str(tmp_path / name / name) for name in ("one", "other")]
     for program in programs:
         os.mkdir(os.path.dirname(program))
-        subprocess.run([*"cc main.c -L. -lanswer -Wl,-rpath,$ORIGIN/.. -o".split(), program], cwd=tmp_path, check=True)
+        subprocess.run([*link, program], cwd=tmp_path, check=True)
     assert list(mesh.map(lambda name: subprocess.call([name]), ["one", "other"], programs=programs)) == [42, 42]
 
 
