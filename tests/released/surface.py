@@ -76,6 +76,10 @@ mesh config check bad.toml
 mesh doctor --json
 mesh store stats --json
 mesh store verify --json
+mesh store save results.mesh
+mesh store restore results.mesh
+mesh store restore missing
+mesh store restore bad.toml
 mesh gc --dry-run --json
 mesh gc --quota much
 mesh sim validate --json s.toml
@@ -90,6 +94,8 @@ mesh join
 mesh join nonsense
 mesh init --name desk
 mesh init
+mesh join --listen nonsense
+mesh join --forget nonsense
 mesh join --detach
 mesh join
 mesh invite --uses 2 >ticket

@@ -1,5 +1,6 @@
 """Runs the examples of the manual."""
 
+import json
 import re
 import subprocess
 import sys
@@ -11,7 +12,11 @@ ROOT = Path(__file__).parents[3]
 def run_examples(page, directory, ending=""):
     """Runs the blocks of Python in a page as one program, and returns the lines that it prints."""
     blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs" / page).read_text(), re.S)
-    (directory / "program.py").write_text("\n".join([*blocks, ending]))
+    return run_program("\n".join([*blocks, ending]), directory)
+
+
+def run_program(text, directory):
+    (directory / "program.py").write_text(text)
     done = subprocess.run([sys.executable, "program.py"], cwd=directory, capture_output=True, text=True, check=False)
     assert (done.returncode, done.stderr) == (0, "")
     return done.stdout.splitlines()
@@ -28,3 +33,14 @@ def test_the_examples_for_the_simulator(tmp_path):
     (tmp_path / "simulations").symlink_to(ROOT / "simulations")
     assert run_examples("simulator/python.md", tmp_path)[0].startswith("The workload takes")
     assert ">LongestFirst<" in (tmp_path / "makespan.svg").read_text()
+
+
+def test_the_examples_of_released_manuals(tmp_path):
+    (tmp_path / "simulations").symlink_to(ROOT / "simulations")
+    lines = {line for file in (ROOT / "tests/released/examples").iterdir() for line in file.read_text().splitlines()}
+    programs = [it["python"] for it in map(json.loads, sorted(lines)) if "python" in it]
+    assert programs
+    # The names that the manuals leave to their readers.
+    given = "import subprocess\ntexts, paths = ['a b'], []\n"
+    for program in programs:
+        run_program(given + program, tmp_path)

@@ -8,7 +8,8 @@ use mesh_tests::readme::tested_blocks;
 use mesh_tests::{MeshHome, Project, binary};
 
 /// Stops the nodes that a failed example left running.
-const CLEANUP: &str = r#"trap '[ $? = 0 ] || { mesh stop; MESH_HOME=$PWD/attic mesh stop; }' EXIT"#;
+pub(super) const CLEANUP: &str =
+    r#"trap '[ $? = 0 ] || { mesh stop; MESH_HOME=$PWD/attic mesh stop; }' EXIT"#;
 
 #[test]
 fn the_examples_of_the_readme_work() {

@@ -6,5 +6,6 @@ mod examples;
 mod first_attempts;
 mod pipes;
 mod released;
+mod released_uses;
 mod sim;
 mod user_input;

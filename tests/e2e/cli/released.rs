@@ -7,12 +7,12 @@ use std::process::Command;
 
 use mesh_node::net::membership::Membership;
 use mesh_protocol::name::Digest;
-use mesh_tests::{MeshHome, Network, NodeProcess, binary, finished, is_installed, skip};
+use mesh_tests::{MeshHome, Network, NodeProcess, Project, binary, finished, is_installed, skip};
 use serde_json::{Value, json};
 
-const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/released");
+pub(super) const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/released");
 
-const VERSIONS: [&str; 2] = ["0.1.0", "0.2.0"];
+pub(super) const VERSIONS: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
 
 /// Unpacks a released home into this one, with its project in `project/`.
 fn unpack(mesh: &MeshHome, version: &str) {
@@ -26,7 +26,7 @@ fn noted(mesh: &MeshHome, name: &str) -> String {
     fs::read_to_string(mesh.home().join("project").join(name)).unwrap().trim().to_owned()
 }
 
-fn json_of(mesh: &MeshHome, line: &str) -> Value {
+pub(super) fn json_of(mesh: &MeshHome, line: &str) -> Value {
     serde_json::from_str(&mesh.ok(line.split(' ').chain(["--json"]))).unwrap()
 }
 
@@ -41,10 +41,14 @@ fn check_store_and_settings(version: &str) {
     let verified = mesh.run(["store", "verify", "--json"]);
     assert_eq!(verified.stderr, "", "nothing is repaired or rebuilt");
     let verified: Value = serde_json::from_str(&verified.ok()).unwrap();
-    let objects = if version == "0.1.0" { 17 } else { 21 };
+    let (objects, results) = match version {
+        "0.1.0" => (17, 2),
+        "0.2.0" => (21, 2),
+        _ => (23, 3),
+    };
     assert_eq!((&verified["checked"], &verified["corrupt"]), (&json!(objects), &json!([])));
     let stats = json_of(&mesh, "store stats");
-    assert_eq!([&stats["pins"], &stats["reductions"], &stats["quarantined"]], [3, 2, 0]);
+    assert_eq!([&stats["pins"], &stats["reductions"], &stats["quarantined"]], [3, results, 0]);
     assert_eq!(mesh.ok(["cat", &noted(&mesh, "object.name")]), "loose");
 
     let thunk = noted(&mesh, "thunk.name");
@@ -82,6 +86,28 @@ fn check_store_and_settings(version: &str) {
 }
 
 #[test]
+fn the_store_archive_run_times_and_flags_of_a_released_home_open() {
+    let (mesh, other) = (MeshHome::new(), MeshHome::new());
+    unpack(&mesh, "0.3.0");
+    assert_eq!(mesh_node::leasing::saved_history(mesh.home()).runs(), 2);
+    let settings = &json_of(&mesh, "config check")["settings"];
+    for (key, value) in [
+        ("join.check", json!(5)),
+        ("join.grace", json!("7s")),
+        ("join.hours", json!("mon-sun 00:00-24:00")),
+        ("join.keep-all", json!(true)),
+        ("join.slots", json!(2)),
+    ] {
+        assert_eq!(settings[key], json!({"from": "remembered", "value": value}));
+    }
+    other.ok(["store", "restore", mesh.home().join("project/results.mesh").to_str().unwrap()]);
+    assert_eq!(
+        json_of(&other, &format!("log {}", noted(&mesh, "thunk.name")))["stdout"],
+        "hello\n"
+    );
+}
+
+#[test]
 fn the_history_of_a_released_home_explains_a_file() {
     VERSIONS.into_iter().for_each(check_history);
 }
@@ -110,13 +136,15 @@ fn check_node(version: &str) {
     let Some(network) = Network::new(1) else { return };
     let (desk, late) = (MeshHome::at(network.host(0)), MeshHome::at(network.host(0)));
     unpack(&desk, version);
-    assert_eq!(mesh_node::records::open_kept(desk.home()).unwrap().size().0, 1);
+    let (records, copies) = if version == "0.3.0" { (7, 2) } else { (1, 0) };
+    assert_eq!(mesh_node::records::open_kept(desk.home()).unwrap().size().0, records);
     let membership = Membership::open(desk.home()).unwrap().unwrap();
     assert!(membership.has_mesh_key());
     assert_eq!(membership.roster(Vec::new(), 0).revocations.len(), 1);
     let mut node = NodeProcess::start(&mut desk.command_with_parent(["join"]));
     node.wait_for_line("listening on /ip4/127.0.0.1/tcp/6374");
 
+    assert_eq!(json_of(&desk, "status")["copies"]["kept"], copies);
     let peers = json_of(&desk, "peers");
     let names = peers["members"].as_array().unwrap().iter().map(|member| &member["name"]);
     assert_eq!(Vec::from_iter(names), ["lab"], "the revoked member stays away");
@@ -186,4 +214,54 @@ fn lost_entries_are_found_and_new_ones_allowed() {
             "mesh a -k"
         ]
     );
+}
+
+#[test]
+fn broken_rust_items_are_found_and_compatible_changes_allowed() {
+    if !skip::has_program("python3") {
+        return;
+    }
+    let changes = [
+        ("pub fn f() {}", "", true),
+        ("pub fn f(_: u8) {}", "pub fn f(_: u16) {}", true),
+        ("pub fn f(_: &u8) {}", "pub fn f(_: &mut u8) {}", true),
+        ("pub const fn f() {}", "pub fn f() {}", true),
+        ("pub struct S; impl S { pub fn f() {} }", "pub struct S;", true),
+        ("pub struct S { pub a: u8 }", "pub struct S { pub a: u8, b: u8 }", true),
+        ("pub struct S(pub u8);", "pub struct S(pub i8);", true),
+        ("pub struct S(u8);", "pub struct S(*const u8);", true),
+        ("#[derive(Clone)] pub struct S;", "pub struct S;", true),
+        ("pub enum E { A }", "pub enum E { A, B }", true),
+        ("pub enum E { A }", "#[non_exhaustive] pub enum E { A }", true),
+        ("pub enum E { A(u8) }", "pub enum E { A(u8, u8) }", true),
+        ("pub trait T {}", "pub trait T { fn f(&self); }", true),
+        ("pub trait T {}", "pub trait T { fn f(&self) {} }", false),
+        ("pub fn f(a: u8) {}", "pub const fn f(b: u8) {} pub fn g() {}", false),
+        ("pub struct S { a: u8 }", "pub struct S { a: u8, pub b: u8 }", false),
+        ("#[non_exhaustive] pub enum E { A }", "#[non_exhaustive] pub enum E { A, B }", false),
+        (
+            "pub struct S; pub fn f(_: S) {}",
+            "pub struct N; pub use N as S; pub fn f(_: N) {}",
+            false,
+        ),
+    ];
+    let (mut old, mut new) = (String::new(), String::new());
+    for (at, (before, after, _)) in changes.iter().enumerate() {
+        old += &format!("pub mod m{at} {{ {before} }}\n");
+        new += &format!("pub mod m{at} {{ {after} }}\n");
+    }
+    let project = Project::made([("old.rs", old), ("new.rs", new)]);
+    let script = "for side in old new; do RUSTC_BOOTSTRAP=1 rustdoc --edition 2024 --crate-name mesh_a \
+                  -Zunstable-options --output-format json -o $side $side.rs; done; python3 \"$0/rust_items.py\" old new";
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", script, RELEASED]).current_dir(project.directory());
+    let done = finished(shell.output().unwrap());
+    assert_eq!(done.code, Some(1), "{done:?}");
+    for (at, (before, after, breaks)) in changes.into_iter().enumerate() {
+        assert_eq!(
+            done.stdout.contains(&format!("::m{at}::")),
+            breaks,
+            "{before} to {after}: {done:?}"
+        );
+    }
 }

@@ -108,10 +108,16 @@ fn nodes_of_two_versions_work_together_or_say_which_to_upgrade() {
 }
 
 #[test]
-fn a_node_of_the_previous_release_works_in_both_directions_beside_mapped_paths() {
-    let old = mesh_tests::target().join("released/mesh");
+fn nodes_of_earlier_releases_work_in_both_directions_beside_mapped_paths() {
+    work_with("0.2.0", "+mapped");
+    work_with("0.3.0", " mapped");
+}
+
+/// `mark` is the text with which that release lists a worker with mapped paths.
+fn work_with(version: &str, mark: &str) {
+    let old = mesh_tests::target().join("released").join(version).join("mesh");
     if !old.exists() {
-        return skip::missing("the previous release is not built: run tests/prepare/released");
+        return skip::missing("an earlier release is not built: run tests/prepare/released");
     }
     let mut cluster = Cluster::joined(0, "member", &["--min-isolation", "mapped"]);
     let (of_old, of_walled) = (MeshHome::new(), MeshHome::new());
@@ -138,8 +144,5 @@ fn a_node_of_the_previous_release_works_in_both_directions_beside_mapped_paths()
     // Only a sandbox has process numbers of its own.
     assert_eq!(finished(old(&words).output().unwrap()).ok(), "2");
     let peers = finished(old(&["peers"]).output().unwrap()).ok();
-    assert!(
-        peers.lines().any(|it| it.starts_with("connected") && it.contains("+mapped")),
-        "{peers}"
-    );
+    assert!(peers.lines().any(|it| it.starts_with("connected") && it.contains(mark)), "{peers}");
 }
