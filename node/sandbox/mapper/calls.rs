@@ -2,17 +2,24 @@
 
 use core::sync::atomic::{AtomicUsize, Ordering};
 
+use super::code::{self, PROT_EXEC};
+use super::identity::{self, ID};
+use super::names::ASK_LINKS;
 use super::numbers::*;
-use super::paths::{Job, names_in};
+use super::paths::{Job, names_in, path_of_descriptor};
 use super::programs::execute;
-use super::sys::{AT_FDCWD, EINVAL, Failure, Text, call, number, parent_of, read_link, text_at};
+use super::questions::ask;
+use super::sys::{
+    AT_FDCWD, EINVAL, ERANGE, Failure, File, Text, call, number, parent_of, read_link, text_at,
+};
 
 pub(super) type Arguments = [usize; 6];
 pub(super) type Answer = Result<usize, Failure>;
 
-pub(super) const HERE: usize = AT_FDCWD as usize;
-pub(super) const NOFOLLOW: usize = 0x100;
-pub(super) const EMPTY_PATH: usize = 0x1000;
+const HERE: usize = AT_FDCWD as usize;
+const NOFOLLOW: usize = 0x100;
+const EMPTY_PATH: usize = 0x1000;
+const RENAME_EXCHANGE: usize = 2;
 const REMOVEDIR: usize = 0x200;
 
 const W_OK: usize = 2;
@@ -22,20 +29,14 @@ const O_CREAT: usize = 0o100;
 const O_NOFOLLOW: usize = 0o400_000;
 const O_CREAT_AND_TRUNCATE: usize = 0o1101;
 
-const EPERM: Failure = Failure::Errno(1);
 const EFAULT: Failure = Failure::Errno(14);
 const EROFS: Failure = Failure::Errno(30);
-const ERANGE: Failure = Failure::Errno(34);
-const ENOSYS: Failure = Failure::Errno(38);
 
 const AF_UNIX: usize = 1;
 const SOCK_TYPE: usize = 0xf;
 const SOCK_STREAM: usize = 1;
 const SOCK_SEQPACKET: usize = 5;
 const PR_SET_NAME: u32 = 15;
-
-/// User and group of each job, and owner of its files.
-const ID: u32 = 1000;
 
 /// Modification time of all inputs, in seconds.
 const INPUT_TIME: usize = 1_000_000_000;
@@ -57,22 +58,34 @@ pub(super) unsafe fn answer(job: &Job, number: usize, arguments: Arguments) -> A
     // SAFETY: the caller ensures the conditions.
     unsafe {
         match modern(number, arguments) {
-            (EXECVEAT, [directory, path, words, variables, ..]) => {
-                let path = match given(path)? {
-                    path if directory as i32 == AT_FDCWD => Text::of(&[path])?,
-                    path => job.absolute(directory as i32, path)?,
-                };
-                execute(job, &path, words, variables).map(|_| 0)
+            (MMAP | MPROTECT, [_, _, access, ..]) if access & PROT_EXEC == 0 => {
+                call(number, &arguments)
             }
-            (number, arguments) => answer_and_return(job, number, arguments),
+            (MMAP, _) => code::map(job, arguments),
+            (MPROTECT, _) => code::protect(arguments),
+            (EXECVEAT, arguments) => execute_at(job, arguments),
+            (number, arguments) => identity::answer(number, arguments)
+                .unwrap_or_else(|| answer_and_return(job, number, arguments)),
         }
+    }
+}
+
+#[inline(never)]
+unsafe fn execute_at(job: &Job, [directory, path, words, variables, ..]: Arguments) -> Answer {
+    // SAFETY: the caller ensures the conditions of execveat(2).
+    unsafe {
+        let path = match given(path)? {
+            path if directory as i32 == AT_FDCWD => Text::of(&[path])?,
+            path => job.absolute(directory as i32, path)?,
+        };
+        execute(job, &path, words, variables).map(|_| 0)
     }
 }
 
 /// Makes any other call. Its frame must not add to that of [`execute`] on a small stack.
 #[inline(never)]
 unsafe fn answer_and_return(job: &Job, number: usize, arguments: Arguments) -> Answer {
-    let [a, b, c, d, e, f] = arguments;
+    let [a, b, c, d, e, _] = arguments;
     // SAFETY: the caller ensures the conditions. Paths are replaced by texts that live until the call has ended.
     unsafe {
         let map = |directory: usize, path: usize| job.map(directory as i32, given(path)?);
@@ -110,18 +123,32 @@ unsafe fn answer_and_return(job: &Job, number: usize, arguments: Arguments) -> A
             }
             MKDIRAT | MKNODAT => call(number, &[a, new(a, map(a, b)?)?.address(), c, d]),
             UNLINKAT => call(number, &[a, writable(a, map(a, b)?)?.address(), c]),
-            CHDIR if !job.absolute(AT_FDCWD, given(a)?)?.starts_with(b"/proc/") => {
-                call(number, &[map(HERE, a)?.address()])
-            }
+            CHDIR => match map(HERE, a)? {
+                path if path.starts_with(b"/proc/") => Err(Failure::Unmapped("enters /proc")),
+                path => call(number, &[path.address()]),
+            },
             STATFS | GETXATTR | LGETXATTR | LISTXATTR | LLISTXATTR => {
                 call(number, &[map(HERE, a)?.address(), b, c, d])
             }
             INOTIFY_ADD_WATCH => call(number, &[a, map(HERE, b)?.address(), c]),
             RENAMEAT | RENAMEAT2 => {
-                let (from, to) = (writable(a, map(a, b)?)?, writable(c, map(c, d)?)?);
-                call(number, &[a, from.address(), c, to.address(), e])
+                let from = writable(a, map(a, b)?)?;
+                // The kernel reports a fault of the first path before one of the second.
+                status_above(a, &from)?;
+                let to = writable(c, map(c, d)?)?;
+                call(number, &[a, from.address(), c, to.address(), e])?;
+                if number == RENAMEAT2 && e & RENAME_EXCHANGE != 0 {
+                    check_moved(job, a, &from)?;
+                }
+                check_moved(job, c, &to)
             }
-            LINKAT => call(number, &[a, map(a, b)?.address(), c, new(c, map(c, d)?)?.address(), e]),
+            LINKAT => {
+                let from = map(a, b)?;
+                status_of(a, &from, NOFOLLOW)?;
+                let to = new(c, map(c, d)?)?;
+                call(number, &[a, from.address(), c, to.address(), e])?;
+                check_moved(job, c, &to)
+            }
             SYMLINKAT => {
                 let path = new(b, map(b, c)?)?;
                 call(
@@ -129,13 +156,19 @@ unsafe fn answer_and_return(job: &Job, number: usize, arguments: Arguments) -> A
                     &[link_to(job, given(a)?, b as i32, &path)?.address(), b, path.address()],
                 )
             }
-            FCHMOD => check_change(a, &Text::EMPTY, 0).and_then(|()| call(number, &arguments)),
+            FCHMOD | FSETXATTR | FREMOVEXATTR => {
+                check_change(a, &Text::EMPTY, 0).and_then(|()| call(number, &arguments))
+            }
             UTIMENSAT | FUTIMESAT if b == 0 => {
                 check_change(a, &Text::EMPTY, 0).and_then(|()| call(number, &arguments))
             }
-            FCHMODAT | UTIMENSAT | FUTIMESAT => {
+            FCHMODAT | FCHMODAT2 | UTIMENSAT | FUTIMESAT => {
                 let path = map(a, b)?;
-                check_change(a, &path, if number == UTIMENSAT { d & NOFOLLOW } else { 0 })?;
+                check_change(
+                    a,
+                    &path,
+                    if matches!(number, UTIMENSAT | FCHMODAT2) { d & NOFOLLOW } else { 0 },
+                )?;
                 call(number, &[a, path.address(), c, d])
             }
             TRUNCATE | UTIME | SETXATTR | LSETXATTR | REMOVEXATTR | LREMOVEXATTR => {
@@ -143,32 +176,26 @@ unsafe fn answer_and_return(job: &Job, number: usize, arguments: Arguments) -> A
                 check_change(HERE, &path, 0)?;
                 call(number, &[path.address(), b, c, d, e])
             }
-            FCHOWNAT if [c, d].iter().all(|it| [ID, u32::MAX].contains(&(*it as u32))) => {
-                status_of(a, &map(a, b)?, e).map(|_| 0)
-            }
-            FCHOWNAT => Err(EINVAL),
+            FCHOWNAT => status_of(a, &map(a, b)?, e).and(identity::check(&[c, d])),
 
-            GETUID | GETEUID | GETGID | GETEGID => Ok(ID as usize),
             UNAME => call(number, &[a]).and_then(|_| write(a + 65, 65, b"mesh\0")).map(|_| 0),
             // Perl ends if it cannot rename its process.
             PRCTL if a as u32 == PR_SET_NAME => call(number, &arguments).or(Ok(0)),
             KILL if a as i32 == -1 => signal_others(b),
-            SOCKET if a as u32 as usize != AF_UNIX => {
+            SOCKET | SOCKETPAIR if a as u32 as usize != AF_UNIX => {
                 Err(Failure::Unmapped("opens a network socket"))
             }
             // It could send to any path of the machine without a connection.
-            SOCKET if !matches!(b & SOCK_TYPE, SOCK_STREAM | SOCK_SEQPACKET) => {
+            SOCKET | SOCKETPAIR if !matches!(b & SOCK_TYPE, SOCK_STREAM | SOCK_SEQPACKET) => {
                 Err(Failure::Unmapped("opens a socket for datagrams"))
             }
             BIND | CONNECT => use_socket(job, number, arguments),
-            // Their callers know older calls.
-            OPENAT2 | FCHMODAT2 | IO_URING_SETUP | NAME_TO_HANDLE_AT => Err(ENOSYS),
-            CHROOT | MOUNT | UNSHARE => Err(EPERM),
-            CHDIR => Err(Failure::Unmapped("enters /proc")),
+            GETSOCKNAME | GETPEERNAME => name_socket(job, number, arguments),
+            PRCTL | KILL | SOCKET | SOCKETPAIR => call(number, &arguments),
             SETPGID | SETSID => Err(Failure::Unmapped("creates a process group")),
             SHMGET | SEMGET | MSGGET | MQ_OPEN => Err(Failure::Unmapped("uses IPC of the machine")),
             PTRACE => Err(Failure::Unmapped("traces a process")),
-            _ => call(number, &[a, b, c, d, e, f]),
+            _ => Err(Failure::Unmapped("makes a rare system call")),
         }
     }
 }
@@ -262,7 +289,7 @@ unsafe fn open(job: &Job, [directory, path, flags, mode, ..]: Arguments) -> Answ
 
 /// Parts of `struct stat`.
 #[derive(Clone, Copy)]
-pub(super) struct Status {
+struct Status {
     links: usize,
     mode: usize,
     modified: (usize, usize),
@@ -273,8 +300,9 @@ impl Status {
         self.mode >> 12 & 0o17
     }
 
-    pub(super) fn is_link(self) -> bool {
-        self.kind() == 0o12
+    /// Returns true for a link or a directory.
+    fn may_have_links(self) -> bool {
+        matches!(self.kind(), 0o12 | 0o04)
     }
 
     fn is_input(self) -> bool {
@@ -297,7 +325,7 @@ impl Status {
 }
 
 /// Returns the status of a path on the machine, or with an empty one, of the open file.
-pub(super) fn status_of(directory: usize, path: &Text, flags: usize) -> Result<Status, Failure> {
+fn status_of(directory: usize, path: &Text, flags: usize) -> Result<Status, Failure> {
     let mut found = [0_u8; 144];
     let to = found.as_mut_ptr().expose_provenance();
     // SAFETY: the path is a text, and the buffer has the size of `struct stat`.
@@ -309,9 +337,14 @@ pub(super) fn status_of(directory: usize, path: &Text, flags: usize) -> Result<S
 
 /// Returns true if a mapped path is in a read-only directory.
 fn is_protected(directory: usize, path: &[u8]) -> bool {
+    status_above(directory, path).is_ok_and(Status::is_protected)
+}
+
+/// Returns the status of the directory that has the last name of a mapped path.
+fn status_above(directory: usize, path: &[u8]) -> Result<Status, Failure> {
     let end = path.iter().rposition(|it| *it != b'/').unwrap_or(0);
-    let above = Text::of(&[parent_of(&path[..end])]).and_then(|it| status_of(directory, &it, 0));
-    above.is_ok_and(Status::is_protected)
+    let name = path[..end].iter().rposition(|it| *it == b'/').map_or(0, |at| at + 1);
+    status_of(directory, &Text::of(&[&path[..name], b"."])?, 0)
 }
 
 /// Returns a mapped path whose directory the job may change.
@@ -364,6 +397,38 @@ fn link_to(job: &Job, target: &[u8], directory: i32, path: &[u8]) -> Result<Text
         return Err(Failure::Unmapped("makes a link into /proc"));
     }
     Text::of(&[if is_absolute { &job.root } else { b"" }, target])
+}
+
+/// Fails if a relative link leads out of the root from its new place, which is at or below a mapped path.
+#[inline(never)]
+fn check_moved(job: &Job, directory: usize, path: &Text) -> Answer {
+    let check = || {
+        let file = File::locate(directory, path)?;
+        let place = read_link(AT_FDCWD, &path_of_descriptor(file.0 as i32)?)?;
+        ask(job, [ASK_LINKS, 0, 0], &place).map(|_| 0)
+    };
+    match status_of(directory, path, NOFOLLOW) {
+        Ok(found) if !found.may_have_links() => Ok(0),
+        _ => {
+            check().map_err(|_| Failure::Unmapped("moves a file that the mapper cannot find again"))
+        }
+    }
+}
+
+/// Returns the address of a socket with the job's name for its path.
+#[inline(never)]
+unsafe fn name_socket(job: &Job, kind: usize, [socket, to, size, ..]: Arguments) -> Answer {
+    // SAFETY: the buffer has this length. The caller ensures the conditions of getsockname(2).
+    unsafe {
+        let found = Text::filled(|buffer, mut length| {
+            call(kind, &[socket, buffer, (&raw mut length).expose_provenance()]).map(|_| length)
+        })?;
+        let (family, path) = found.split_at(2);
+        let address = Text::of(&[family, job.inside(path).unwrap_or(path)])?;
+        let room =
+            core::ptr::with_exposed_provenance_mut::<u32>(size).replace(address.len() as u32);
+        write(to, room as usize, &address).map(|_| 0)
+    }
 }
 
 /// Binds or connects a socket to a path.

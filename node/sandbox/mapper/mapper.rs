@@ -1,38 +1,38 @@
 //! The mapper: a library that makes a directory the root of a program, without any help from the kernel.
 //!
 //! The loader of the job's own glibc starts it as an auditor (rtld-audit(7)), before any code of the program. It then
-//! finds the [`libraries`] in the root, and replaces the [`functions`] of libc that take a path. The program sees only
-//! its own variables. What it cannot map, it reports, and ends the job.
+//! leads the system calls of the loader and of the program through its [`gate`]. All further [`code`] needs such a call
+//! to become executable, and gets the same detours. A call passes if it is known to be harmless, and is answered if the
+//! mapper knows [how](calls). For any other, the mapper reports the reason, and ends the job.
 //!
 //! Non-goal: security. A program that wants to leave its root can do so.
 #![no_std]
 #![no_builtins]
-#![allow(unsafe_code)] // System calls, the tables of the loader, and the code of libc.
+#![allow(unsafe_code)] // System calls, the tables of the loader, and the code of programs.
 
 mod calls;
-mod functions;
-mod libraries;
+mod code;
+mod gate;
+mod identity;
 mod memory;
 mod names;
 mod numbers;
-mod objects;
 mod paths;
 mod programs;
+mod questions;
 mod sys;
 
 use core::cell::UnsafeCell;
 
-use names::{DECLINED, ROOT, STARTED};
+use names::{CALL_COUNT, CALLS, DECLINED, ROOT, STARTED};
 use numbers::{EXIT_GROUP, KILL, SYMLINK};
-use objects::Object;
 use paths::Job;
 use sys::{Failure, File, Text, call, parent_of, text_at};
 
-/// Flag with which the loader asks for a library before it has searched any directory.
-const LA_SER_ORIG: u32 = 1;
+const ENOSYS: u8 = 38;
 const SIGKILL: usize = 9;
 
-/// A value that changes only before the program runs, or under the lock of the loader.
+/// A value that changes only before the program runs.
 struct OfLoader<T>(UnsafeCell<T>);
 
 // SAFETY: see above.
@@ -41,11 +41,13 @@ unsafe impl<T> Sync for OfLoader<T> {}
 static JOB: OfLoader<Job> =
     OfLoader(UnsafeCell::new(Job { root: Text::EMPTY, program: Text::EMPTY }));
 
-/// Value of `LD_LIBRARY_PATH` at the start.
-static SEARCH: OfLoader<&[u8]> = OfLoader(UnsafeCell::new(b""));
+/// Content of [`CALLS`].
+static TREATMENTS: OfLoader<[u8; CALL_COUNT]> = OfLoader(UnsafeCell::new([0; CALL_COUNT]));
 
-/// Path of the last library that was found.
-static FOUND: OfLoader<Text> = OfLoader(UnsafeCell::new(Text::EMPTY));
+fn treatment_of(number: usize) -> u8 {
+    // SAFETY: only `begin` changes it, before any other function runs.
+    unsafe { &*TREATMENTS.0.get() }.get(number).copied().unwrap_or(ENOSYS)
+}
 
 fn job() -> &'static Job {
     // SAFETY: only `begin` changes it, before any other function runs.
@@ -98,11 +100,11 @@ unsafe fn begin(variables: usize) -> Result<(), Failure> {
         *JOB.0.get() = Job { root, program };
         let count = programs::list_at(variables).len().saturating_sub(1);
         calls::write(variables + count * size_of::<usize>(), size_of::<usize>(), &[0; 8])?;
-        let mut values = programs::list_at(variables).iter().map(|it| text_at(*it));
-        let search = values.find_map(|it| it.strip_prefix(b"LD_LIBRARY_PATH="));
-        *SEARCH.0.get() = search.unwrap_or_default();
+        identity::assume(variables + (count + 2) * size_of::<usize>())?;
+        job().report(STARTED)?;
+        *TREATMENTS.0.get() = File::open(&job().file(CALLS)?)?.read(0)?;
+        code::adopt(job())
     }
-    job().report(STARTED.as_bytes())
 }
 
 /// Accepts the loader's version of the interface.
@@ -111,53 +113,20 @@ pub extern "C" fn la_version(version: u32) -> u32 {
     version
 }
 
-/// Returns the path of a library that an object asks for.
+/// Gives a library the job's name for its path. `$ORIGIN` of the program is a path of the machine.
 ///
 /// # Safety
 ///
 /// Only the loader may call it.
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn la_objsearch(name: usize, user: *const usize, flag: u32) -> usize {
-    if flag != LA_SER_ORIG {
-        return name;
-    }
-    // SAFETY: the loader passes a text and the cookie of an object, which is its address. It has copied the last result.
+pub unsafe extern "C" fn la_objopen(object: *const [usize; 2]) -> u32 {
+    // SAFETY: the second field of `struct link_map` is the name, which belongs to it, and becomes shorter.
     unsafe {
-        let (user, found) = (&*core::ptr::with_exposed_provenance(*user), &mut *FOUND.0.get());
-        *found = match libraries::find(job(), text_at(name), user, *SEARCH.0.get()) {
-            Err(Failure::Errno(_)) => or_decline(Text::of(&[&job().root, b"/proc/missing"])),
-            other => or_decline(other),
-        };
-        found.address()
+        let [_, name] = *object;
+        if let Some(inside) = job().inside(text_at(name)) {
+            let inside = or_decline(Text::of(&[inside, b"\0"]));
+            or_decline(calls::write(name, inside.len(), &inside));
+        }
     }
-}
-
-/// Reports a library that was mapped, and gives it the job's name for its path.
-///
-/// # Safety
-///
-/// Only the loader may call it.
-#[unsafe(no_mangle)]
-pub unsafe extern "C" fn la_objopen(object: usize) -> u32 {
-    // SAFETY: the loader passes an object.
-    let object: &Object = unsafe { &*core::ptr::with_exposed_provenance(object) };
-    let path = or_decline(Text::of(&[object.path()]));
-    let Some(inside) = job().inside(&path) else {
-        // The loader itself, the program, and the library of the kernel.
-        let is_first = path.is_empty() || path.ends_with(programs::LOADER.as_bytes());
-        return if is_first || !path.contains(&b'/') {
-            0
-        } else {
-            decline("loads a library through /proc")
-        };
-    };
-    or_decline(job().report(&path));
-    if inside.ends_with(b"/libc.so.6") {
-        or_decline(functions::replace(object));
-    }
-    // SAFETY: the name belongs to the object, and becomes shorter.
-    or_decline(unsafe {
-        calls::write(object.name, path.len(), &or_decline(Text::of(&[inside, b"\0"])))
-    });
     0
 }

@@ -3,8 +3,8 @@
 //! The directory of a job has its `root`, this library, and the files through which it reports. An absolute link in the
 //! root begins with the path of the root, so that the kernel follows it correctly. Only `..` has to be resolved here.
 
-use super::names::LOADED;
-use super::numbers::{GETCWD, GETPID};
+use super::names::STARTS;
+use super::numbers::{ACCESS, GETCWD, GETPID};
 use super::sys::{AT_FDCWD, EINVAL, Failure, File, Text, call, parent_of, read_link};
 
 const ENOENT: Failure = Failure::Errno(2);
@@ -33,9 +33,9 @@ impl Job {
         Text::of(&[parent_of(&self.root), b"/", name.as_bytes()])
     }
 
-    /// Adds a line to [`LOADED`].
-    pub(crate) fn report(&self, line: &[u8]) -> Result<(), Failure> {
-        let appended = File::append(&self.file(LOADED)?, &Text::of(&[line, b"\n"])?);
+    /// Adds a byte to [`STARTS`].
+    pub(crate) fn report(&self, mark: u8) -> Result<(), Failure> {
+        let appended = File::append(&self.file(STARTS)?, &Text::of(&[&[mark]])?);
         appended.map_err(|_| Failure::Unmapped("leaves no descriptor or space for its report"))
     }
 
@@ -89,9 +89,7 @@ impl Job {
         let start = match directory {
             // SAFETY: the buffer has this size.
             AT_FDCWD => Text::filled(|to, size| Ok(unsafe { call(GETCWD, &[to, size]) }? - 1))?,
-            _ => {
-                read_link(AT_FDCWD, &Text::of(&[b"/proc/self/fd/", &decimal(directory as usize)])?)?
-            }
+            _ => read_link(AT_FDCWD, &path_of_descriptor(directory)?)?,
         };
         let start = self.inside(&start).ok_or(Failure::Unmapped("enters /proc"))?;
         let is_joined = path.is_empty() || start.ends_with(b"/");
@@ -115,6 +113,11 @@ impl Job {
         for (step, end) in steps(path).filter(|(step, _)| !matches!(*step, b"" | b".")) {
             let before = here.len();
             if step == b".." {
+                // Only a directory that the job may search has a way up.
+                here.push(b"/.")?;
+                // SAFETY: the path is a text.
+                unsafe { call(ACCESS, &[here.address(), 0]) }?;
+                here.truncate(before);
                 here.truncate(parent_of(here).len().max(self.root.len()));
                 continue;
             }
@@ -148,7 +151,11 @@ pub(crate) fn names_in(path: &[u8]) -> impl Iterator<Item = &[u8]> {
     steps(path).map(|(step, _)| step).filter(|it| !matches!(*it, b"" | b"."))
 }
 
-pub(crate) fn decimal(number: usize) -> Text {
+pub(crate) fn path_of_descriptor(number: i32) -> Result<Text, Failure> {
+    Text::of(&[b"/proc/self/fd/", &decimal(number as usize)])
+}
+
+fn decimal(number: usize) -> Text {
     let mut text = Text::EMPTY;
     for power in (0..=number.checked_ilog10().unwrap_or(0)).rev() {
         // Twenty digits always fit.

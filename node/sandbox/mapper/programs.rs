@@ -12,7 +12,7 @@ const X_OK: usize = 1;
 const PT_INTERP: usize = 3;
 
 /// End of the path of glibc's loader.
-pub(crate) const LOADER: &str = "/ld-linux-x86-64.so.2";
+const LOADER: &str = "/ld-linux-x86-64.so.2";
 
 /// Last variable of each program, which the library removes again. With an auditor, the loader reserves the storage of
 /// threads before it knows the libraries; that of rustc needs 24 KiB.
@@ -39,8 +39,10 @@ pub(crate) unsafe fn execute(
     // SAFETY: the caller ensures the conditions.
     let (words, variables) = unsafe { (list_at(words), list_at(variables)) };
     // SAFETY: as above.
-    if variables.iter().any(|it| unsafe { text_at(*it) }.starts_with(b"LD_AUDIT=")) {
-        return Err(Failure::Unmapped("sets LD_AUDIT"));
+    let is_set = |name: &[u8]| variables.iter().any(|it| unsafe { text_at(*it) }.starts_with(name));
+    // The loader would open these files before it starts the mapper.
+    if is_set(b"LD_AUDIT=") || is_set(b"LD_DEBUG_OUTPUT=") {
+        return Err(Failure::Unmapped("sets LD_AUDIT or LD_DEBUG_OUTPUT"));
     }
     let (program, file) = open_program(job, path)?;
     let head = file.read::<HEAD_BYTES>(0).map_err(|_| EACCES)?;
@@ -89,7 +91,7 @@ fn open_program(job: &Job, path: &[u8]) -> Result<(Text, File), Failure> {
 }
 
 /// Returns true for the beginning of a program or library for this processor.
-pub(crate) fn is_native(head: &[u8; 64]) -> bool {
+fn is_native(head: &[u8; 64]) -> bool {
     const EM_X86_64: usize = 62;
     head.starts_with(b"\x7fELF\x02") && number(&head[18..20]) == EM_X86_64
 }
@@ -127,11 +129,11 @@ unsafe fn load(
 ) -> Result<Infallible, Failure> {
     let loader = job.resolve(&job.absolute(AT_FDCWD, &loader_of(file)?)?)?;
     let library = job.file(LIBRARY)?;
-    let [uncached, audit, name, empty] =
-        [c"--inhibit-cache", c"--audit", c"--argv0", c""].map(|it| it.as_ptr().expose_provenance());
+    let [audit, name, empty] =
+        [c"--audit", c"--argv0", c""].map(|it| it.as_ptr().expose_provenance());
     let mut words = first.iter().chain(rest).copied();
     // The library finds its job and its program in these words.
-    let own = [program.address(), audit, library.address(), uncached, name];
+    let own = [program.address(), audit, library.address(), name];
     let all =
         own.into_iter().chain([words.next().unwrap_or(empty), program.address()]).chain(words);
     let first_variable = all.clone().count() + 1;
@@ -149,10 +151,10 @@ unsafe fn load(
         },
     };
     list.iter_mut().zip(all).for_each(|(place, word)| *place = word);
-    [&loader, program, STARTING.as_bytes()].into_iter().try_for_each(|line| job.report(line))?;
+    job.report(STARTING)?;
     let [words, variables] = [0, first_variable].map(|at| list[at..].as_ptr().expose_provenance());
     // SAFETY: both parts of the list have texts, and end with a null pointer.
     let failure = unsafe { call(EXECVE, &[loader.address(), words, variables]) };
-    job.report(STARTED.as_bytes())?;
+    job.report(STARTED)?;
     Err(failure.err().unwrap_or(ENOEXEC))
 }

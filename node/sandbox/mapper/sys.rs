@@ -9,11 +9,14 @@ pub(crate) const AT_FDCWD: i32 = -100;
 
 pub(crate) const EACCES: Failure = Failure::Errno(13);
 pub(crate) const EINVAL: Failure = Failure::Errno(22);
+pub(crate) const ERANGE: Failure = Failure::Errno(34);
 const TOO_LONG: Failure = Failure::Unmapped("uses a very long path");
 
 const O_CLOEXEC: usize = 0o2_000_000;
 /// `O_WRONLY`, `O_CREAT` and `O_APPEND`.
 const APPENDING: usize = 0o2101;
+/// `O_PATH` and `O_NOFOLLOW`.
+const LOCATING: usize = 0o10_400_000;
 
 /// Reason why a call has no result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -80,7 +83,8 @@ impl Text {
         fill: impl FnOnce(usize, usize) -> Result<usize, Failure>,
     ) -> Result<Self, Failure> {
         let mut text = Self::EMPTY;
-        text.length = fill(text.bytes.as_mut_ptr().expose_provenance(), PATH_BYTES - 1)?;
+        text.length = fill(text.bytes.as_mut_ptr().expose_provenance(), PATH_BYTES - 1)
+            .map_err(|it| if it == ERANGE { TOO_LONG } else { it })?;
         if text.length < PATH_BYTES - 1 { Ok(text) } else { Err(TOO_LONG) }
     }
 
@@ -127,18 +131,22 @@ pub(crate) struct File(pub(crate) usize);
 
 impl File {
     pub(crate) fn open(path: &Text) -> Result<Self, Failure> {
-        Self::with_flags(path, 0)
+        Self::with_flags(AT_FDCWD as usize, path, 0)
     }
 
-    fn with_flags(path: &Text, flags: usize) -> Result<Self, Failure> {
+    /// Opens only the place of a file or a link.
+    pub(crate) fn locate(directory: usize, path: &Text) -> Result<Self, Failure> {
+        Self::with_flags(directory, path, LOCATING)
+    }
+
+    fn with_flags(directory: usize, path: &Text, flags: usize) -> Result<Self, Failure> {
         // SAFETY: the path is a text.
-        unsafe { call(OPENAT, &[AT_FDCWD as usize, path.address(), flags | O_CLOEXEC, 0o600]) }
-            .map(Self)
+        unsafe { call(OPENAT, &[directory, path.address(), flags | O_CLOEXEC, 0o600]) }.map(Self)
     }
 
     /// Adds a text to the end of a file, in one piece.
     pub(crate) fn append(path: &Text, text: &Text) -> Result<(), Failure> {
-        let file = Self::with_flags(path, APPENDING)?;
+        let file = Self::with_flags(AT_FDCWD as usize, path, APPENDING)?;
         // SAFETY: the text has this length.
         let written = unsafe { call(WRITE, &[file.0, text.address(), text.len()]) }?;
         if written == text.len() { Ok(()) } else { Err(Failure::Unmapped("fills the disk")) }

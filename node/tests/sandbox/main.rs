@@ -6,6 +6,7 @@
 //! root. `mapped::` runs it as an ordinary user with mapped paths. Each case has a process of its own, so that it can count its children.
 #![allow(missing_docs, clippy::unwrap_used)]
 
+mod alike;
 mod container;
 mod hostile;
 mod huge_pages;
@@ -49,7 +50,8 @@ fn main() {
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [termination::VICTIM] => return termination::be_the_victim(),
         [CASE, wanted] => {
-            let mut all = cases.iter().chain(container::CASES).chain(mapped::CASES);
+            let mut all =
+                cases.iter().chain(container::CASES).chain(mapped::CASES).chain(alike::CASES);
             let case = all.find(|(name, _)| *name == wanted);
             return case.expect("a case of that name").1();
         }
@@ -63,9 +65,18 @@ fn main() {
         trials.push(Trial::test(format!("container::{name}"), contained).with_ignored_flag(!root));
     }
     let shared = cases.iter().filter(|(name, _)| mapped::shares(name));
-    for &(name, _) in shared.chain(mapped::CASES).filter(|_| cfg!(target_arch = "x86_64")) {
+    for &(name, _) in
+        shared.chain(mapped::CASES).chain(alike::CASES).filter(|_| cfg!(target_arch = "x86_64"))
+    {
         let mapped = move || run(name, root.then_some(NOBODY), Isolation::Mapped);
         trials.push(Trial::test(format!("mapped::{name}"), mapped));
+    }
+    // Those of root, of Lambda and of a sandbox, and one without a name.
+    for user in [0, 993, 1000, 54_321].into_iter().filter(|_| cfg!(target_arch = "x86_64")) {
+        let mapped = move || run(alike::OF_ANY_USER, Some(user), Isolation::Mapped);
+        trials.push(
+            Trial::test(format!("root::mapped_as_user_{user}"), mapped).with_ignored_flag(!root),
+        );
     }
     for (name, _) in cases {
         let as_root = move || run(name, None, Isolation::Sandbox);

@@ -1,8 +1,6 @@
 //! The engine that only maps paths: a job has the result of a sandbox, or it is declined.
 
-use std::process::Command;
-
-use mesh_protocol::thunk::{Input, Isolation, Output, OutputObject};
+use mesh_protocol::thunk::{Isolation, Output, OutputObject};
 use mesh_protocol::tree::TreeEntry;
 use mesh_sandbox::{EngineChoice, EngineError, Exit, SandboxEngine, SandboxOptions};
 
@@ -71,17 +69,6 @@ fn declines_what_it_cannot_map() {
         ("import ctypes; ctypes.CDLL(None).shmget(0, 4096, 0o1600)", "IPC"),
     ] {
         assert_declined(python(&world, script).unwrap(), reason);
-    }
-    let source = r#"int main(void) { long file = 257;
-        asm volatile("syscall" : "+a"(file) : "D"(0), "S"("/etc/passwd"), "d"(0) : "rcx", "r11"); return 0; }"#;
-    let at = world.directory.path();
-    std::fs::write(at.join("own.c"), source).unwrap();
-    for (option, reason) in [("-static", "not dynamically linked"), ("-pie", "without libc")] {
-        let built = Command::new("gcc").args(["-O2", option, "own.c"]).current_dir(at).status();
-        assert!(built.unwrap().success());
-        let mut spec = world.script("/own; true", &[]);
-        spec.inputs.insert(path("/own"), Input::executable(world.put_file(&at.join("a.out"))));
-        assert_declined(spec, reason);
     }
 }
 

@@ -45,13 +45,14 @@ impl World {
     }
 
     pub(crate) fn with(options: SandboxOptions) -> Self {
+        Self::of(isolation(), options)
+    }
+
+    pub(crate) fn of(isolation: Isolation, options: SandboxOptions) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let store = Store::open(StoreOptions::new(directory.path().join("store"))).unwrap();
-        let options = SandboxOptions {
-            engine: EngineChoice::Only(isolation()),
-            is_temporary: true,
-            ..options
-        };
+        let options =
+            SandboxOptions { engine: EngineChoice::Only(isolation), is_temporary: true, ..options };
         let engine = SandboxEngine::start(store.clone(), options).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         Self { store, engine, directory, runtime }

@@ -8,7 +8,7 @@
 //! one forbids some calls or arguments. The third applies only to jobs, and forbids the calls that only the
 //! launcher needs. The kernel runs all three, the last one first, and keeps the first error: seccomp(2).
 
-mod syscalls;
+pub(super) mod syscalls;
 
 use std::collections::BTreeMap;
 

@@ -5,7 +5,7 @@
 //! contexts are counted for the whole machine; no `name_to_handle_at`, `memfd_secret` or Landlock.
 
 /// Calls that jobs can make on both architectures. See [`architecture`] for the others.
-pub(super) const ALLOWED: &[&[libc::c_long]] = &[
+pub(crate) const ALLOWED: &[&[libc::c_long]] = &[
     FILES,
     ATTRIBUTES,
     DESCRIPTORS,
@@ -82,7 +82,7 @@ const ATTRIBUTES: &[libc::c_long] = &[
     libc::SYS_utimensat,
 ];
 
-const DESCRIPTORS: &[libc::c_long] = &[
+pub(crate) const DESCRIPTORS: &[libc::c_long] = &[
     libc::SYS_close,
     libc::SYS_close_range,
     libc::SYS_dup,
@@ -198,7 +198,7 @@ const IDENTITY: &[libc::c_long] = &[
     libc::SYS_setuid,
 ];
 
-const SCHEDULING: &[libc::c_long] = &[
+pub(crate) const SCHEDULING: &[libc::c_long] = &[
     libc::SYS_getcpu,
     libc::SYS_getpriority,
     libc::SYS_ioprio_get,
@@ -235,7 +235,7 @@ const SIGNALS: &[libc::c_long] = &[
     libc::SYS_tkill,
 ];
 
-const TIME: &[libc::c_long] = &[
+pub(crate) const TIME: &[libc::c_long] = &[
     libc::SYS_clock_getres,
     libc::SYS_clock_gettime,
     libc::SYS_clock_nanosleep,
@@ -300,12 +300,12 @@ const IPC: &[libc::c_long] = &[
 const SYSTEM: &[libc::c_long] = &[libc::SYS_getrandom, libc::SYS_sysinfo, libc::SYS_uname];
 
 /// Calls with which the launcher and init build sandboxes. For jobs, they fail with `EPERM`.
-pub(super) const LAUNCHER_ONLY: &[libc::c_long] =
+pub(crate) const LAUNCHER_ONLY: &[libc::c_long] =
     &[libc::SYS_mount, libc::SYS_pivot_root, libc::SYS_setns, libc::SYS_umount2, libc::SYS_unshare];
 
 /// Calls that fail with `EPERM`, because programs expect that they need a permission for them. Calls that are
 /// in no list fail with `ENOSYS`, as on a kernel without them, and libraries fall back to others.
-pub(super) const FORBIDDEN: &[libc::c_long] = &[
+pub(crate) const FORBIDDEN: &[libc::c_long] = &[
     libc::SYS_acct,
     libc::SYS_add_key,
     libc::SYS_adjtimex,
@@ -364,17 +364,17 @@ const MAP_SHADOW_STACK: libc::c_long = 453;
 const FUTEX_WAKE: libc::c_long = 454;
 const FUTEX_WAIT: libc::c_long = 455;
 const FUTEX_REQUEUE: libc::c_long = 456;
-const MSEAL: libc::c_long = 462;
+pub(crate) const MSEAL: libc::c_long = 462;
 const OPEN_TREE_ATTR: libc::c_long = 467;
 
 #[cfg(target_arch = "x86_64")]
-pub(super) mod architecture {
+pub(crate) mod architecture {
     use seccompiler::TargetArch;
 
-    pub(in super::super) const TARGET: TargetArch = TargetArch::x86_64;
+    pub(crate) const TARGET: TargetArch = TargetArch::x86_64;
 
     /// Calls that newer architectures lack.
-    pub(in super::super) const ALLOWED: &[libc::c_long] = &[
+    pub(crate) const ALLOWED: &[libc::c_long] = &[
         libc::SYS_access,
         libc::SYS_alarm,
         libc::SYS_arch_prctl,
@@ -417,16 +417,15 @@ pub(super) mod architecture {
         libc::SYS_vfork,
     ];
 
-    pub(in super::super) const FORBIDDEN: &[libc::c_long] =
+    pub(crate) const FORBIDDEN: &[libc::c_long] =
         &[libc::SYS_ioperm, libc::SYS_iopl, libc::SYS_modify_ldt];
 }
 
 #[cfg(target_arch = "aarch64")]
-pub(super) mod architecture {
+pub(crate) mod architecture {
     use seccompiler::TargetArch;
 
-    pub(in super::super) const TARGET: TargetArch = TargetArch::aarch64;
-    pub(in super::super) const ALLOWED: &[libc::c_long] =
-        &[libc::SYS_getrlimit, libc::SYS_setrlimit];
-    pub(in super::super) const FORBIDDEN: &[libc::c_long] = &[];
+    pub(crate) const TARGET: TargetArch = TargetArch::aarch64;
+    pub(crate) const ALLOWED: &[libc::c_long] = &[libc::SYS_getrlimit, libc::SYS_setrlimit];
+    pub(crate) const FORBIDDEN: &[libc::c_long] = &[];
 }

@@ -190,6 +190,16 @@ impl Walls {
         if let Self::Container(broker) = self { Some(broker) } else { None }
     }
 
+    /// Returns the descriptors that are readable when a process waits for an answer.
+    fn sources(&self, is_frozen: bool) -> Vec<&OwnedFd> {
+        match self {
+            Self::Container(broker) => Vec::from_iter(broker.sources()),
+            // A stopped process would not finish its question.
+            Self::Mapped(directory) if !is_frozen => vec![&directory.questions.listener],
+            _ => Vec::new(),
+        }
+    }
+
     /// Fails with what the job has done, if that is possible only in a sandbox. All its processes have ended or rest.
     fn check(&mut self, spec: &SandboxSpec, has_ended: bool) -> Result<(), String> {
         match self {
@@ -273,7 +283,7 @@ impl<'a> Init<'a> {
     }
 
     /// Waits for the program's end, then kills and reaps all other processes. Returns `None` if the engine
-    /// has cancelled the job, or if the broker has declined it.
+    /// has cancelled the job, or if it is declined.
     fn wait(&mut self, socket: &OwnedFd, spec: &SandboxSpec) -> Result<Option<ProgramExit>, Errno> {
         let watched = spec.watched_bytes.filter(|_| !self.group.bounds_memory());
         let (mut measured, mut is_frozen) = (Instant::now(), false);
@@ -285,18 +295,17 @@ impl<'a> Init<'a> {
             let pause =
                 if is_frozen { Some(FREEZE_INTERVAL) } else { watched.and(Some(WATCH_INTERVAL)) };
             let pause = pause.and_then(|pause| Timespec::try_from(pause).ok());
-            let sources = [&self.events, socket]
-                .into_iter()
-                .chain(self.walls.broker().into_iter().flat_map(|it| Broker::sources(it)));
+            let sources = [&self.events, socket].into_iter().chain(self.walls.sources(is_frozen));
             let mut polled: Vec<_> = sources.map(|it| PollFd::new(it, PollFlags::IN)).collect();
             rustix::io::retry_on_intr(|| rustix::event::poll(&mut polled, pause.as_ref()))?;
             let is_readable = |at| {
                 polled.get(at).is_some_and(|it: &PollFd<'_>| it.revents().contains(PollFlags::IN))
             };
             let [child, engine, call, proxied] = std::array::from_fn(is_readable);
-            let brokered = match self.walls.broker() {
-                Some(broker) if proxied => broker.on_proxied(),
-                Some(broker) if call => broker.on_call(),
+            let brokered = match &mut self.walls {
+                Walls::Container(broker) if proxied => broker.on_proxied(),
+                Walls::Container(broker) if call => broker.on_call(),
+                Walls::Mapped(directory) if call => directory.questions.answer(),
                 _ => Ok(()),
             };
             if let Err(what) = brokered {

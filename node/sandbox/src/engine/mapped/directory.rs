@@ -1,19 +1,19 @@
 //! The directory of a job whose paths are mapped: its root, the mapper, and the reports of that.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Read};
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::{PermissionsExt, symlink};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use mesh_protocol::limits;
 use mesh_store::OBJECT_MTIME_S;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps};
 use rustix::io::Errno;
 
-use super::code;
-use super::names::{DECLINED, LIBRARY, LOADED, ROOT, STARTED, STARTING};
+use super::names::{CALL_COUNT, CALLS, DECLINED, LIBRARY, ROOT, STARTED, STARTING, STARTS};
+use super::questions::Questions;
+use super::{calls, links};
 use crate::engine::init::rootfs;
 use crate::engine::ipc::{EntrySpec, SandboxSpec, Step, StepError};
 use crate::engine::merged::{self, COPY_BYTES_MAX, Item, Merged, PARENT, Unprotected};
@@ -23,8 +23,8 @@ const MAPPER: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/mapper.so"));
 #[cfg(not(target_arch = "x86_64"))]
 const MAPPER: &[u8] = &[];
 
-/// Maximum size of the list of what a job has loaded.
-const LOADED_BYTES_MAX: u64 = 64 << 20;
+/// Maximum size of the file that counts the starts of programs.
+const STARTS_BYTES_MAX: u64 = 64 << 20;
 
 pub(crate) struct JobDirectory {
     root: PathBuf,
@@ -32,18 +32,23 @@ pub(crate) struct JobDirectory {
     read_only: Unprotected,
     /// A link among the inputs whose target is above the root.
     escape: Option<PathBuf>,
-    /// The list of what the job has loaded, as far as it is not checked yet.
-    loaded: fs::File,
+    /// The starts of programs, as far as they are not checked yet.
+    starts: fs::File,
+    pub(crate) questions: Questions,
 }
 
-/// Writes the mapper to the store, and returns its path.
+/// Writes the mapper and its table to the store, and returns the path of the mapper.
 pub(super) fn install_library() -> Result<PathBuf, StepError> {
     let (path, new) = (Path::new(PARENT).join(LIBRARY), path_of_own().with_extension("so"));
     // The loader would take the colon for the end of the path.
     if std::path::absolute(&path).is_ok_and(|it| it.to_string_lossy().contains([':', '\n'])) {
         return Err(Errno::INVAL).step("map paths in a store with a colon in its name");
     }
-    let written = fs::write(&new, MAPPER).and_then(|()| fs::rename(&new, &path));
+    let install =
+        |to: &Path, bytes: &[u8]| fs::write(&new, bytes).and_then(|()| fs::rename(&new, to));
+    let table = Vec::from_iter((0..CALL_COUNT as u32).map(calls::treatment_of));
+    let written =
+        install(&path, MAPPER).and_then(|()| install(&path.with_file_name(CALLS), &table));
     written.map(|()| path).step("write the mapper")
 }
 
@@ -65,10 +70,12 @@ impl JobDirectory {
                 merged::wipe(&directory)?;
             }
             fs::create_dir(&directory)?;
-            symlink(format!("../{LIBRARY}"), directory.join(LIBRARY))?;
-            fs::File::create_new(directory.join(LOADED))
+            for name in [LIBRARY, CALLS] {
+                symlink(format!("../{name}"), directory.join(name))?;
+            }
+            fs::File::create_new(directory.join(STARTS))
         };
-        let loaded = create().step("create the directory of the job")?;
+        let starts = create().step("create the directory of the job")?;
         let root = directory.join(ROOT);
         spec.root = root.display().to_string();
         let (mut escape, mut directories) = (None, Vec::new());
@@ -80,8 +87,11 @@ impl JobDirectory {
                 (spec.place_of(&format!("/{}", path.display())), merged.is_writable(path));
             let entry = match item {
                 Item::New(EntrySpec::Symlink(target)) => {
-                    escape =
-                        escape.or_else(|| escapes(path, target.as_ref()).then(|| path.clone()));
+                    let is_directory =
+                        |it: &Path| merged.items.get(it).is_some_and(Item::is_directory);
+                    if links::may_escape(path, target.as_ref(), is_directory) {
+                        escape = Some(path.clone());
+                    }
                     &EntrySpec::Symlink(match path.parent() == Some("dev".as_ref()) {
                         true => Path::new("/dev").join(target).display().to_string(),
                         false if target.starts_with('/') => spec.place_of(target),
@@ -118,7 +128,12 @@ impl JobDirectory {
         }
         let read_only = directories.iter().filter(|(_, is_writable)| !is_writable);
         let read_only = Unprotected::of(read_only.map(|(full, _)| (full.into(), full.into())));
-        Ok(Self { root, read_only, escape, loaded })
+        let stored = merged.items.into_iter().filter_map(|(path, item)| match item {
+            Item::Linked(source) => Some((path, source)),
+            Item::New(_) => None,
+        });
+        let questions = Questions::listen(&root, stored.collect()).step("listen to the mapper")?;
+        Ok(Self { root, read_only, escape, starts, questions })
     }
 
     /// Fails with what the job has done, if its result may not be that of a sandbox.
@@ -129,20 +144,14 @@ impl JobDirectory {
         if let Ok(what) = fs::read_link(self.root.with_file_name(DECLINED)) {
             return Err(what.display().to_string());
         }
-        let mut lines = Vec::new();
-        let read = (&self.loaded).take(LOADED_BYTES_MAX).read_to_end(&mut lines);
-        if !read.is_ok_and(|bytes| (bytes as u64) < LOADED_BYTES_MAX) {
+        let mut marks = Vec::new();
+        let read = (&self.starts).take(STARTS_BYTES_MAX).read_to_end(&mut marks);
+        if !read.is_ok_and(|bytes| (bytes as u64) < STARTS_BYTES_MAX) {
             return Err("starts too many programs".to_owned());
         }
-        let lines = String::from_utf8_lossy(&lines);
-        let count = |mark| lines.lines().filter(|it| *it == mark).count();
-        let files = BTreeSet::from_iter(lines.lines().filter(|it| it.starts_with('/')));
+        let count = |mark| memchr::memchr_iter(mark, &marks).count();
         let shown =
             |path: &Path| Path::new("/").join(path.strip_prefix(&self.root).unwrap_or(path));
-        for file in files.into_iter().map(Path::new) {
-            code::check(file)
-                .map_err(|what| format!("loads {}, which {what}", shown(file).display()))?;
-        }
         if count(STARTING) != count(STARTED) {
             return Err(
                 "ends a program while that starts, or has a loader that refuses the mapper"
@@ -188,15 +197,4 @@ impl JobDirectory {
         }
         Ok(())
     }
-}
-
-/// Returns true if the text of a link at a relative path climbs above the root.
-fn escapes(link: &Path, target: &Path) -> bool {
-    let start = if target.is_absolute() { 0 } else { link.iter().count().saturating_sub(1) };
-    let depth = target.components().try_fold(start, |depth, step| match step {
-        Component::ParentDir => depth.checked_sub(1),
-        Component::Normal(_) => Some(depth + 1),
-        _ => Some(depth),
-    });
-    depth.is_none()
 }

@@ -5,13 +5,17 @@
 //! platform is the only wall, so a job that wants to can read the key of its node, and change the store.
 //!
 //! The init process of a job lays out its [root](JobDirectory), and starts its program in a process group. A library in
-//! each of its processes maps the paths (`mapper/mapper.rs`). The engine talks to this launcher and this init process
+//! each of its processes maps the paths (`mapper/mapper.rs`), and [asks](questions) the init process about all [`code`] before that runs.
+//! The engine talks to this launcher and this init process
 //! as it does to those of sandboxes.
 
+mod calls;
 mod code;
 mod directory;
+mod links;
 #[path = "../../../mapper/names.rs"]
 mod names;
+mod questions;
 mod start;
 
 use std::os::fd::{AsFd, OwnedFd};
@@ -34,10 +38,6 @@ pub(super) struct MappedLauncher(SingleThreaded);
 impl MappedLauncher {
     /// Checks that this machine can map paths. The working directory is the root of the store.
     pub(super) fn set_up(single: SingleThreaded) -> Result<Self, StepError> {
-        // The loader of each job would read that file of the machine.
-        if std::fs::metadata("/etc/ld.so.preload").is_ok_and(|it| it.len() > 0) {
-            return Err(Errno::EXIST).step("map paths beside /etc/ld.so.preload");
-        }
         merged::create_parent()?;
         start::check(&directory::install_library()?)?;
         Ok(Self(single))
