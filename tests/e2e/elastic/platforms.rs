@@ -71,6 +71,32 @@ fn only_requests_to_lambda_are_signed() {
 }
 
 #[test]
+fn requests_to_lambda_get_the_key_of_a_profile_or_are_not_sent() {
+    let aws = r#"[ "$AWS_PROFILE $*" = 'work configure export-credentials --format process' ] ||
+        { echo 'Token has expired' >&2; exit 255; }
+        echo '{"Version": 1, "AccessKeyId": "id", "SecretAccessKey": "secret", "SessionToken": "session"}'"#;
+    let curl = "cat > $AT/new; mv $AT/new $AT/request; exec sleep 600";
+    let (desk, programs) = (Desk::new(), Programs::new(&[("aws", aws), ("curl", curl)]));
+    let path = format!("{}:{}", programs.0.path().display(), std::env::var("PATH").unwrap());
+    let variables =
+        |profile| [("PATH", &*path), ("AWS_ACCESS_KEY_ID", ""), ("AWS_PROFILE", profile)];
+    let (api, url) =
+        ("https://lambda.nowhere.amazonaws.com/f", "https://f.lambda-url.nowhere.on.aws/");
+    for (target, profile) in [(api, ""), (url, "old")] {
+        let ended = run(desk.home().command(["burst", "--max=1", target]).envs(variables(profile)));
+        assert!(ended.code == Some(69) && ended.stderr.contains("Token has expired"), "{ended:?}");
+    }
+    // A function URL may be public.
+    drop(desk.burst(&["--max=1", url], &variables("")));
+    let _burst = desk.burst(&["--max=1", "--start-time=1s", api], &variables("work"));
+    let _demand = desk.demand();
+    wait_until("a request", || !programs.read("request").is_empty());
+    for part in ["aws:amz:nowhere:lambda", "id:secret", "X-Amz-Security-Token: session"] {
+        assert!(programs.read("request").contains(part), "{part}");
+    }
+}
+
+#[test]
 fn an_array_is_cancelled_by_its_id_and_cluster() {
     let desk = Desk::new();
     let _demand = desk.demand();

@@ -7,65 +7,13 @@ use serde_json::{Value, json};
 use super::output::{END_BYTES, Output};
 use super::target::Order;
 use crate::args::BurstArgs;
-use crate::commands::function::{Event, HEARTBEAT_HEADER, TOKEN_VARIABLE};
+use crate::commands::function::{Event, HEARTBEAT_HEADER};
 
 /// Interval at which a function shall send a space, in seconds. Proxies close connections that are silent for 30 or 60.
 const HEARTBEAT_S: u64 = 10;
 
 /// Maximum delay that a platform can ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60 * 60);
-
-/// Secrets from the environment that authorise invocations.
-pub(super) struct Credentials {
-    token: Option<String>,
-    /// Id and secret of an access key of AWS, separated by a colon.
-    aws_key: Option<String>,
-    aws_session: Option<String>,
-}
-
-impl Credentials {
-    pub(super) fn read() -> Self {
-        let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let key = variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY"));
-        Self {
-            token: variable(TOKEN_VARIABLE),
-            aws_key: key.map(|(id, secret)| format!("{id}:{secret}")),
-            aws_session: variable("AWS_SESSION_TOKEN"),
-        }
-    }
-
-    /// Replaces the secrets with words that may be printed.
-    pub(super) fn hidden(self) -> Self {
-        let hide = |secret: Option<String>, word: &str| secret.map(|_| word.to_owned());
-        Self {
-            token: hide(self.token, "TOKEN"),
-            aws_key: hide(self.aws_key, "KEY:SECRET"),
-            aws_session: hide(self.aws_session, "SESSION"),
-        }
-    }
-
-    /// Returns the options of curl that authorise a request. A signature and a token need the same header.
-    fn options(&self, url: &str) -> Vec<(&'static str, String)> {
-        let host = url.strip_prefix("https://").and_then(|rest| rest.split(['/', '?']).next());
-        let region = match Vec::from_iter(host.unwrap_or_default().split('.'))[..] {
-            ["lambda", region, "amazonaws", "com"] | ["lambda", region, "api", "aws"] => {
-                Some(region)
-            }
-            [_, "lambda-url", region, "on", "aws"] if self.token.is_none() => Some(region),
-            _ => None,
-        };
-        let Some((region, key)) = region.zip(self.aws_key.clone()) else {
-            let bearer = |token| ("header", format!("Authorization: Bearer {token}"));
-            return self.token.iter().map(bearer).collect();
-        };
-        let session =
-            self.aws_session.iter().map(|it| ("header", format!("X-Amz-Security-Token: {it}")));
-        [("aws-sigv4", format!("aws:amz:{region}:lambda")), ("user", key)]
-            .into_iter()
-            .chain(session)
-            .collect()
-    }
-}
 
 /// Returns a configuration of curl, whose strings have the escapes of JSON.
 pub(super) fn configuration(order: &Order<'_>, url: &str, args: &BurstArgs) -> String {

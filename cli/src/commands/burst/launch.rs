@@ -14,8 +14,9 @@ use mesh_protocol::thunk::Isolation;
 use mesh_protocol::wire::admission::TicketId;
 use rustix::process::{Pid, Signal, kill_process_group};
 
+use super::credentials::Credentials;
 use super::inquiry::{Inquiry, Obstacle, Question, run_briefly};
-use super::invocation::{Credentials, Response};
+use super::invocation::Response;
 use super::output::{END_BYTES, Output, printable, to_accept, with_error};
 use super::target::{Order, StartCommand, TICKET_VARIABLE, accepted_isolation};
 use super::{kubernetes, slurm};
@@ -92,11 +93,12 @@ impl<'a> Launch<'a> {
         ids: Range<WorkerId>,
         place: usize,
         requests_memory: bool,
+        credentials: &Credentials,
     ) -> Result<Self, CliError> {
         let (count, timeout) = (ids.end - ids.start, args.target.start_timeout(args.max_lifetime));
         let accepted = accepted_isolation()?;
         let ticket = invite::worker_ticket(count as u32, timeout, args.address.as_ref())?;
-        let (text, credentials) = (ticket.to_string(), &Credentials::read());
+        let text = ticket.to_string();
         let order = Order {
             name: &name,
             count,

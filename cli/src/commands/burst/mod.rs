@@ -1,5 +1,6 @@
 //! `mesh burst`: drives [`mesh_protocol::sched::burst`] with the backlog of this machine's node and real commands.
 
+mod credentials;
 mod inquiry;
 mod invocation;
 mod kubernetes;
@@ -20,7 +21,7 @@ use mesh_protocol::sched::burst::{
 use mesh_protocol::time::{Span, Time};
 use serde_json::json;
 
-use self::invocation::Credentials;
+use self::credentials::Credentials;
 use self::launch::{Launch, News};
 use self::target::Order;
 use super::runtime::{self, Termination};
@@ -57,10 +58,12 @@ pub(crate) fn run(args: &BurstArgs) -> Result<(), CliError> {
         return print_commands(args);
     }
     // Fails now rather than in the middle of a build.
+    let credentials = Credentials::find(args)?;
     let tried = invite::worker_ticket(1, Span::from_s(1), args.address.as_ref())?;
     request_node(&Request::Withdraw(tried.secret.id()))?;
     let mut run = Run {
         args,
+        credentials,
         burst,
         name: format!("burst-{:08x}", RandomState::new().hash_one(()) as u32),
         launches: Vec::new(),
@@ -134,7 +137,7 @@ fn groups(args: &BurstArgs, workers: Range<WorkerId>) -> Vec<Range<WorkerId>> {
 }
 
 fn print_commands(args: &BurstArgs) -> Result<(), CliError> {
-    let (ticket, credentials) = ("TICKET", &Credentials::read().hidden());
+    let (ticket, credentials) = ("TICKET", &Credentials::hidden(args));
     let accepted = target::accepted_isolation()?;
     groups(args, 0..args.max.into()).into_iter().try_for_each(|Range { start, end }| {
         let (name, place) = (format!("burst-{start}"), start as usize % args.target.places());
@@ -163,6 +166,7 @@ struct Place {
 
 struct Run<'a> {
     args: &'a BurstArgs,
+    credentials: Credentials,
     burst: Burst,
     /// Beginning of the names of all workers.
     name: String,
@@ -302,6 +306,7 @@ impl Run<'_> {
             counted(workers.end - workers.start, "worker"),
             self.cost()
         ));
+        self.credentials.renew()?;
         for workers in groups(self.args, workers) {
             let load = |place| self.launches.iter().filter(|it| it.place == place).count();
             let now = Instant::now();
@@ -310,7 +315,14 @@ impl Run<'_> {
                 places.min_by_key(|(at, it)| (it.busy_until.max(now), it.failures + load(*at)));
             let place = best.map_or(0, |(at, _)| at);
             let name = format!("{}-{}", self.name, workers.start);
-            let launch = Launch::start(self.args, name, workers, place, self.requests_memory)?;
+            let launch = Launch::start(
+                self.args,
+                name,
+                workers,
+                place,
+                self.requests_memory,
+                &self.credentials,
+            )?;
             self.launches.push(launch);
         }
         Ok(())

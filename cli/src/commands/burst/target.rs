@@ -5,7 +5,8 @@ use std::fmt;
 use mesh_protocol::thunk::Isolation;
 use mesh_protocol::time::Span;
 
-use super::invocation::{self, Credentials};
+use super::credentials::Credentials;
+use super::invocation;
 use super::{kubernetes, slurm};
 use crate::args::{BurstArgs, JoinArgs, Target};
 use crate::commands::ephemeral;
