@@ -265,6 +265,9 @@ impl Node {
         });
         let home = jobs_directory.parent().unwrap_or(&jobs_directory);
         records.keep_copies(home, handle.clone(), Arc::clone(&network), options.keeps_all)?;
+        if options.min_isolation == Isolation::Mapped {
+            crate::leasing::early_mapping::sweep(home, own, &store, &records)?;
+        }
         let parts = LeasingParts {
             store: store.clone(),
             engine: Arc::<Engines>::clone(&engines),

@@ -21,6 +21,7 @@
 mod checks;
 pub mod client;
 mod compose;
+pub(crate) mod early_mapping;
 mod event_loop;
 mod executor;
 mod free_cores;

@@ -109,8 +109,8 @@ impl ClaimStreams {
         let stream = opening.await?.map_err(io::Error::other)?;
         let (read, mut write) = tokio::io::split(stream);
         // The trees of an offer leave room for the marks.
-        const _: () = assert!(limits::OFFER_TREES + 2 <= limits::CLAIM_HOLDS);
-        open.holds.insert(keeper_mark());
+        const _: () = assert!(limits::OFFER_TREES + 3 <= limits::CLAIM_HOLDS);
+        open.holds.extend([keeper_mark(), super::early_mapping::mark()]);
         send(&mut write, FromWorker::Open(open).encode()).await?;
         tokio::select! {
             ended = self.read_requester(id, peer, read) => ended,

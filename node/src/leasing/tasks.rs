@@ -6,7 +6,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use mesh_protocol::name::{ThunkName, ValueName};
-use mesh_protocol::peer::PeerId;
+use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::claim::JobKey;
 use mesh_protocol::sched::force::Failure;
 use mesh_protocol::sched::lease::OutputCopy;
@@ -27,6 +27,8 @@ pub(super) enum TaskResult {
     Fetched(JobKey, Result<Arc<Thunk>, Failure>),
     Ran(JobKey, Box<JobResult>),
     Own(LeaseId, ThunkName, Box<LocalResult>),
+    /// A lease was not sent, because its worker has [`super::early_mapping`].
+    Withheld(StreamId, LeaseId),
     /// With true if the result describes a failure.
     OutputsFetched(LeaseId, ReceiptResult, bool),
     /// Results of recording the reductions of workers.

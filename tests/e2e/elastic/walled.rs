@@ -13,7 +13,7 @@ use crate::scheduling::leasing::{self, Cluster};
 
 /// Options of podman for a container like a restricted pod.
 const RESTRICTED: [&str; 4] =
-    ["--user=1000", "--cap-drop=ALL", "--read-only", "--security-opt=no-new-privileges"];
+    ["--user=993", "--cap-drop=ALL", "--read-only", "--security-opt=no-new-privileges"];
 
 /// Builds the sample of GoogleTest with its library.
 const GOOGLETEST: &str = "SOURCE = /usr/src/googletest/googletest\nVPATH = $(SOURCE)/src $(SOURCE)/samples\n\
@@ -67,8 +67,8 @@ impl Desk {
     /// Checks that workers run Python functions, one of which starts a thread and writes a file.
     #[track_caller]
     fn assert_maps(&self) {
-        let code = "import mesh, os, tempfile\n\
-            def call(n):\n    with tempfile.TemporaryDirectory() as it: return n * n, os.getpgrp() > 1 and os.path.isdir(it)\n\
+        let code = "import mesh, numpy, os, tempfile\n\
+            def call(n):\n    with tempfile.TemporaryDirectory() as it: return int(numpy.ones(n) @ numpy.full(n, n)), os.getpgrp() > 1 and os.path.isdir(it)\n\
             print(list(mesh.map(call, range(3))))";
         let before = self.succeeded();
         let python = target().join("python/bin/python3");
@@ -135,6 +135,58 @@ fn a_confined_worker_builds_only_for_those_who_accept_it() {
     let _demand = strict.demand();
     burst.wait_for_line("`mesh join --min-isolation mapped`");
     assert_eq!(strict.succeeded(), 0);
+}
+
+#[test]
+fn a_worker_of_release_0_3_0_only_compiles_and_its_other_results_run_again() {
+    let old = target().join("released/0.3.0/mesh");
+    if !old.exists() {
+        return skip::missing("an earlier release is not built: run tests/prepare/released");
+    } else if cfg!(not(target_arch = "x86_64")) {
+        return skip::unable("paths are mapped only on x86-64");
+    }
+    let (home, of_worker) = (MeshHome::new(), MeshHome::new());
+    let join = |home: &MeshHome, words: &[&str]| {
+        let mut command = with_parent("TERM", &old);
+        command.args([
+            "join",
+            "--no-mdns",
+            "--listen=/ip4/127.0.0.1/tcp/0",
+            "--guest-priority=normal",
+        ]);
+        NodeProcess::start(command.args(words).env("MESH_HOME", home.home()))
+    };
+    let worker = |node: &mut NodeProcess, name: &str| {
+        wait_until("the node", || home.run(["invite"]).code == Some(0));
+        let worker = join(
+            &of_worker,
+            &[&home.ok(["invite"]), "--ephemeral", "--engine=mapped", "--name", name],
+        );
+        node.wait_for_line(&format!("{name} connected"));
+        worker
+    };
+    // Only a sandbox has process numbers of its own.
+    let number = || {
+        run(&mut script(
+            &home,
+            of_worker.home(),
+            "mesh run --remote-only -i /bin/sh -- sh -c 'echo $$'",
+        ))
+        .ok()
+    };
+    home.ok(["init"]);
+    let mut node = join(&home, &["--min-isolation=mapped"]);
+    let first = worker(&mut node, "first");
+    assert_ne!(number(), "2");
+    first.interrupt();
+    node.interrupt();
+
+    let mut node = NodeProcess::join(&home, &["--min-isolation=mapped"]);
+    let _second = worker(&mut node, "second");
+    assert_eq!(number(), "2");
+    let project = Project::units(2);
+    let build = leasing::start(&project, &home, &["--slots", "0"], "make -j2 ROUND=1");
+    assert_eq!(leasing::elsewhere(&leasing::end(&project, build).1), (2, 1));
 }
 
 #[test]

@@ -1,0 +1,80 @@
+//! Guards against the workers with mapped paths of release 0.3.0.
+//!
+//! They map only the functions of glibc, and only some of those about users, so any other program than a compiler or
+//! one of the binutils may succeed with a wrong result there.
+
+use std::path::Path;
+
+use mesh_protocol::limits;
+use mesh_protocol::name::ValueName;
+use mesh_protocol::peer::PeerId;
+use mesh_protocol::sched::force::FailureClass;
+use mesh_protocol::thunk::{Isolation, Thunk};
+use mesh_protocol::wire::claim::{FromWorker, LeaseFailure, LeaseId, Open, Receipt, Timeline};
+use mesh_protocol::wire::copies::RunMark;
+use mesh_sandbox::query::has_queries;
+use mesh_store::{Store, StoreError};
+
+use super::sign;
+use crate::records::Records;
+
+/// Programs that reach files only through glibc. rustc is not among them, because it runs the macros of a project.
+const TOOLS: [&str; 9] = ["ar", "c++", "cc", "clang", "clang++", "g++", "gcc", "ranlib", "strip"];
+
+/// File in a home that has no doubtful results of such workers.
+const SWEPT: &str = "mapped-results-swept";
+
+/// Returns the name with which a later worker shows, in [`Open::holds`], that it is not one of those.
+pub(super) fn mark() -> ValueName {
+    ValueName::of(b"mesh claim: this worker maps each system call")
+}
+
+pub(super) fn is_used_by(open: &Open) -> bool {
+    open.capabilities.isolation == Isolation::Mapped && !open.holds.contains(&mark())
+}
+
+/// Returns true for a step of one of the [`TOOLS`], which may have a target and a version in its name.
+pub(super) fn can_run(thunk: &Thunk) -> bool {
+    let program = thunk.spec().function.executable.as_str();
+    let tool = program.rsplit(['/', '-']).find(|it| it.parse::<f32>().is_err());
+    thunk.spec().limits.only_outputs && tool.is_some_and(|it| TOOLS.contains(&it))
+}
+
+/// Returns the message with which such a worker should decline a lease.
+pub(super) fn refusal(lease: LeaseId) -> FromWorker {
+    let reason =
+        "a worker of mesh 0.3.0 with mapped paths builds only C and C++; upgrade it".to_owned();
+    let end = Err(LeaseFailure { class: FailureClass::NeedsSandbox, reason });
+    FromWorker::Receipt(Box::new(Receipt {
+        lease,
+        end,
+        objects: Vec::new(),
+        timeline: Timeline::default(),
+    }))
+}
+
+/// Revokes, once for a home, the results that such a worker may have spoilt. A result does not name its engine, so
+/// these are those of all other members. Blocks.
+pub(crate) fn sweep(
+    home: &Path,
+    own: PeerId,
+    store: &Store,
+    records: &Records,
+) -> Result<(), StoreError> {
+    if home.join(SWEPT).exists() {
+        return Ok(());
+    }
+    let mut doubtful = Vec::new();
+    store.for_each_reduction(&mut |it| {
+        let is_safe = sign::peer_of(&it.executor).is_none_or(|peer| peer == own)
+            || store.read_thunk(it.thunk).is_ok_and(|it| can_run(&it) || has_queries(&it));
+        doubtful.extend((!is_safe).then(|| (it.thunk, RunMark::of(&it))));
+    })?;
+    let runs = doubtful.iter().filter_map(|(_, run)| *run).take(limits::WITHDRAWN_KEPT);
+    records.withdraw(&Vec::from_iter(runs))?;
+    doubtful.iter().try_for_each(|(thunk, _)| store.forget(*thunk))?;
+    store.flush()?;
+    // Without it, the next start does the same.
+    let _ = std::fs::write(home.join(SWEPT), "");
+    Ok(())
+}
