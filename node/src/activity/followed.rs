@@ -59,7 +59,7 @@ impl Followed {
         self.select(members);
         let deadline = Instant::now() + FIRST_REPORTS.into();
         while is_beginning && !self.have_answered() && Instant::now() < deadline {
-            tokio::time::sleep((FIRST_REPORTS / 10).into()).await;
+            tokio::time::sleep((FIRST_REPORTS / 100).into()).await;
         }
     }
 

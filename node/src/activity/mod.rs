@@ -10,9 +10,11 @@
 //! ```
 
 mod followed;
+mod newcomers;
 mod own_report;
 mod snapshot;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
@@ -26,8 +28,10 @@ use mesh_protocol::wire::activity::Report;
 use tokio::sync::{Notify, watch};
 
 use self::followed::Followed;
+use self::newcomers::Newcomers;
 use self::own_report::OwnReport;
 pub use self::snapshot::{CreditRow, MemberRow, Pool, RequesterRow, StepRow};
+use crate::control::MemberInfo;
 use crate::frame;
 use crate::net::served_streams::ServedStreams;
 use crate::net::{BoxStream, Network};
@@ -50,6 +54,7 @@ struct Shared {
     /// Wakes the sampler when a watcher arrives.
     demand: Notify,
     followers: ServedStreams,
+    newcomers: Newcomers,
 }
 
 /// Receiver of the latest [`Pool`], as JSON.
@@ -74,6 +79,7 @@ impl Activity {
             demand: Notify::new(),
             // A follower's new stream may arrive before its last one is seen to be closed.
             followers: ServedStreams::new(4, limits::ACTIVITY_FOLLOWERS),
+            newcomers: Newcomers::default(),
         }))
     }
 
@@ -83,6 +89,11 @@ impl Activity {
         let snapshots = has_room.then(|| Snapshots(self.0.snapshot.subscribe()));
         self.0.demand.notify_one();
         snapshots
+    }
+
+    /// Returns the slots that workers without a claim report.
+    pub(crate) async fn slots_of(&self, workers: Vec<MemberInfo>) -> BTreeMap<PeerId, u32> {
+        self.0.newcomers.slots(&self.0.network, workers).await
     }
 
     /// Serves the stream of a member that follows this node.

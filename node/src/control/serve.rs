@@ -489,14 +489,8 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
     let handle = node.swarm();
     match request {
         Request::Peers => Reply::Peers(peers(handle).await),
-        Request::Width => {
-            let known = node.leasing().status().await.worker_cores;
-            Reply::Width(peers(handle).await.width(&known))
-        }
-        Request::WidthFor(audience) => {
-            let known = node.leasing().status().await.worker_cores;
-            Reply::Width(peers(handle).await.width_for(&known, &audience))
-        }
+        Request::Width => width(node, &Audience::default()).await,
+        Request::WidthFor(audience) => width(node, &audience).await,
         Request::Details => details(&membership_details(node).await),
         Request::Rest => details(&node.owner().rest()),
         Request::Credit => details(&node.leasing().credit().ledger()),
@@ -578,6 +572,18 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
         | Request::Watch
         | Request::Stop => Reply::Done,
     }
+}
+
+/// Returns the slots of the workers that a project admits.
+async fn width(node: &Node, audience: &Audience) -> Reply {
+    let (mut known, peers) =
+        (node.leasing().status().await.worker_cores, peers(node.swarm()).await);
+    let connected = peers.members.iter().filter(|it| it.is_connected && it.works_for(audience));
+    let new = Vec::from_iter(connected.filter(|it| !known.contains_key(&it.peer)).cloned());
+    for (peer, slots) in node.activity().slots_of(new).await {
+        known.entry(peer).or_insert((slots, 0));
+    }
+    Reply::Width(peers.width_for(&known, audience))
 }
 
 fn details(answer: &impl serde::Serialize) -> Reply {

@@ -22,7 +22,7 @@ use crate::net::swarm::RevokedBy;
 use crate::node::Node;
 use crate::transfer::Suspicion;
 
-/// Number of slots that a worker is assumed to have. Too many cost a few waiting processes, too few leave it idle.
+/// Number of slots that a worker is assumed to have if it has not told them. Too many cost a few waiting processes, too few leave it idle.
 const UNKNOWN_WORKER_SLOTS: u32 = 16;
 
 /// Status of a running node.

@@ -8,6 +8,7 @@ mod functions;
 mod images;
 mod invocations;
 mod kubernetes;
+mod newcomers;
 mod platforms;
 mod walled;
 

@@ -63,6 +63,11 @@ pub(crate) struct Trace<S = NoSupplier> {
     is_disturbed: bool,
 }
 
+/// Returns the name of the program that a thread runs. All tools of uutils are links to one program.
+fn tool_of(thread: Pid) -> String {
+    program_of(thread).filter(|it| it != "coreutils").unwrap_or_else(|| name_of(thread))
+}
+
 impl<S: Supply> Trace<S> {
     pub(crate) fn new(
         contents: Box<dyn Contents + Send>,
@@ -278,7 +283,7 @@ impl<S: Supply> Trace<S> {
         let Some(place) = self.files.resolve(&path, follows) else { return };
         match system::effect_of(&place) {
             // Runtimes give their threads other names.
-            _ if kinds::is_runtime_setting(&place, || program_of(pid).unwrap_or_default()) => {
+            _ if kinds::is_runtime_setting(&place, || tool_of(pid)) => {
                 return;
             }
             Effect::None if self.files.supplier().is_some() && system::is_about_machine(&place) => {
