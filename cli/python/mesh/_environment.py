@@ -127,9 +127,9 @@ def _executable() -> str:
 
 
 def _binaries(directory: str) -> List[str]:
-    """Returns the shared libraries below a directory, and extension modules of Python."""
+    """Returns the shared libraries below a directory, and extension modules of Python. It may be such a file itself."""
     found = []
-    for current, _, names in os.walk(directory):
+    for current, _, names in [("", [], [directory])] if os.path.isfile(directory) else os.walk(directory):
         for name in names:
             path = os.path.join(current, name)
             if ".so" in name:

@@ -124,6 +124,8 @@ def test_a_library_may_be_found_under_several_spellings(tmp_path):
         os.mkdir(os.path.dirname(program))
         subprocess.run([*link, program], cwd=tmp_path, check=True)
     assert list(mesh.map(lambda name: subprocess.call([name]), ["one", "other"], programs=programs)) == [42, 42]
+    # An extension module may be a package of its own.
+    assert mesh._environment._binaries(str(tmp_path / "libanswer.so")) == [str(tmp_path / "libanswer.so")]
 
 
 @pytest.mark.parametrize("directory", ["lib", "lib64"])

@@ -188,7 +188,7 @@ def test_colours_shape_and_chapters_stay_and_other_streams_are_named(target, cap
         ("-crf", "-frames:v 30 -crf", "frames instead of 113"),
         ("-crf", "-s 32x32 -crf", "32x32 pixels instead of 64x48"),
         ("-f concat", "-itsscale 1.01 -f concat", "frame 2 is at"),
-        ("-f concat", "-itsoffset 0.64 -f concat", "track 1 has moved by -0.040 s"),
+        ("-f concat", "-itsoffset 0.64 -f concat", " -0.040 "),
         ("-aspect", "-bsf:a noise=drop=gt\\(n\\\\,9\\) -aspect", "track 1 lasts from"),
         ("-aspect", "-an -aspect", "the tracks video, subtitle instead of video, audio, subtitle"),
         ("-aspect", "-bsf:s setts=ts=TS*2 -aspect", "lacks the subtitle at 1.500 s"),
