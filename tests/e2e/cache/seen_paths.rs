@@ -163,7 +163,9 @@ fn assertions_are_shared_and_any_link_finds_the_sources() {
         ("clang", "-gdwarf-4 -flto=thin -c $R/a.c", (0, 2)),
     ] {
         if skip::has_program(compiler) {
-            let link = if compiler == "gcc" { "gcc a.o -o p" } else { "clang -flto a.o -o p" };
+            // addr2line 2.40 misreads the DWARF 5 of such a link.
+            let link =
+                if compiler == "gcc" { "gcc -gdwarf-4 a.o -o p" } else { "clang -flto a.o -o p" };
             let script = format!("{COMPRESSING}; {compiler} -g {options}; {link}");
             let files = owned(&[("all.h", HEADER), ("a.c", ASSERTS), ("build.sh", &script)]);
             assert_eq!(
