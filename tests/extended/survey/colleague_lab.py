@@ -95,7 +95,7 @@ class ColleagueLab(Lab):
         ours, counts = self.verdicts(name), json.loads(report.read_text())
         for user in CHECKOUTS:
             self.start(user, "mesh stop", "stop").wait(WALL_S_MAX)
-        figures = f"{value}: {counts['reused']} of {counts['thunks'] + counts['local_count']} steps reused"
+        figures = f"{value}: {counts['reused']} of {counts['thunks']} steps reused"
         figures += f", {max(0, 1 - seconds[1] / plain_s):.0%} of the time, builder {seconds[0] / plain_s:.2f} x"
         differences = [f"only with mesh: {it}" for it in ours - plain]
         return figures, differences + [f"only without mesh: {it}" for it in plain - ours]
