@@ -99,7 +99,6 @@ impl Frontends {
             return Plan::Local(LocalReason::Unclear("not a modelled tool"));
         };
         let planned = Context::new(&self.settings, &self.caches, call, files)
-            .and_then(|context| context::projects::check_arguments(&context).map(|()| context))
             .and_then(|context| model::plan(tool, context.with(scanning, self.mapping)));
         match planned {
             Ok(thunk) => Plan::Thunk(Box::new(thunk)),

@@ -60,7 +60,6 @@ pub(crate) struct Caches {
     pub(crate) expansions: Turns,
     prefixes: Prefixes,
     inherited_secrets: secrets::Inherited,
-    projects: projects::Projects,
     texts: texts::Texts,
     pub(crate) symbols: Symbols,
     pub(crate) dialects: Dialects,
@@ -453,7 +452,6 @@ impl<'a> Context<'a> {
             );
         }
         secrets::check(&self, &draft.arguments)?;
-        projects::check_inputs(&self)?;
         self.roots.insert(self.program.clone());
         let closure = self.closure()?;
         check_library_path(&self, &closure)?;

@@ -25,8 +25,7 @@ const VARIABLES_FILE: &str = ".env";
 const VARIABLES_BYTES_MAX: u64 = 1 << 20;
 
 /// Directories of installed files, which no build has written.
-pub(super) const INSTALLED: &[&str] =
-    &["/usr/include/", "/usr/lib/", "/usr/lib64/", "/usr/libexec/"];
+const INSTALLED: &[&str] = &["/usr/include/", "/usr/lib/", "/usr/lib64/", "/usr/libexec/"];
 
 /// Values and names of the likely secrets in the environment of mesh itself. Most variables of a call come from there.
 pub(super) type Inherited = OnceLock<Vec<(String, String)>>;

@@ -230,7 +230,10 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
         true => None,
         false => nearest(store, &history, &made, (step.name, &step.planned.thunk)),
     };
-    let asks = !step.is_known && !settings.local.value && !store.is_forgotten(step.name)?;
+    settings.send.obey();
+    let may_leave =
+        !settings.local.value && store.check_step(step.name, Some(&step.planned.thunk)).is_ok();
+    let asks = !step.is_known && may_leave && !store.is_forgotten(step.name)?;
     let colleague = asks.then(|| team::compare(store, &root, &step.planned.thunk)).flatten();
     let may_count = asks && !colleague.as_ref().is_some_and(Colleague::is_unlisted);
     let holder = may_count.then(|| team::holder_of(step.shared_name)).flatten();
