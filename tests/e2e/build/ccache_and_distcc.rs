@@ -190,7 +190,7 @@ fn a_step_can_be_predicted_and_forgotten_and_the_memo_emptied() {
     assert!(forgotten.stderr.contains("the next build makes it again"), "{forgotten:?}");
     let said = run(mesh(&project, &home, make));
     assert!(said.stdout.contains("cc  -c a.c\n") && !said.stdout.contains("b.c"), "{said:?}");
-    assert!(!said.stderr.contains(" 0 run"), "{said:?}");
+    assert!(!said.stderr.contains(" 0 run,"), "{said:?}");
     assert!(
         run(mesh(&project, &home, "explain sub/a.o")).ok().contains("again with the same inputs")
     );

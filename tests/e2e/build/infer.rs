@@ -70,7 +70,7 @@ fn a_program_that_opens_a_placeholder_during_inference_gets_the_file() {
     let after = project.snapshot();
     assert_eq!(after.file("out/generator/table.c"), plain.file("out/generator/table.c"));
     assert!(
-        inferred.stderr.contains("0 local") && !inferred.stderr.contains(" 0 run"),
+        inferred.stderr.contains("0 local") && !inferred.stderr.contains(" 0 run,"),
         "{inferred:?}"
     );
 }

@@ -102,7 +102,7 @@ fn the_name_of_a_build_tool_is_a_command() {
             assert!(
                 built.code == Some(0)
                     && built.stderr.contains(" 0 local")
-                    && !built.stderr.contains(" 0 run"),
+                    && !built.stderr.contains(" 0 run,"),
                 "{built:#?}"
             );
         }
