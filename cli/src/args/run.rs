@@ -61,8 +61,11 @@ pub(crate) struct RunArgs {
     #[arg(long, conflicts_with_all = PLANNED)]
     pub(crate) times: bool,
     /// Also cache the result if the command exits with an error, such as grep without a match
-    #[arg(long = "cache-failures", visible_alias = "remember-failures", conflicts_with_all = PLANNED)]
+    #[arg(long = "cache-failures", default_value_if("_remember_failures", "true", "true"), conflicts_with_all = PLANNED)]
     pub(crate) remember_failures: bool,
+    /// The same as --cache-failures
+    #[arg(long = "remember-failures", hide_short_help = true, conflicts_with_all = PLANNED)]
+    _remember_failures: bool,
     /// Reuse the result from the second run on, whatever the command does with randomness and the clock
     #[arg(long, conflicts_with = "network", conflicts_with_all = PLANNED)]
     pub(crate) repeatable: bool,
@@ -78,8 +81,11 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) env_only: bool,
     /// Run the command on this machine, even if its result is cached
-    #[arg(long = "no-cache", visible_alias = "no-memo")]
+    #[arg(long = "no-cache", default_value_if("_no_memo", "true", "true"))]
     pub(crate) no_memo: bool,
+    /// The same as --no-cache
+    #[arg(long = "no-memo", hide_short_help = true)]
+    _no_memo: bool,
     /// Print one JSON object instead of the output of the command
     #[arg(long)]
     pub(crate) json: bool,
