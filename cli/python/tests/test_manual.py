@@ -9,10 +9,13 @@ from pathlib import Path
 ROOT = Path(__file__).parents[3]
 
 
+def program_of(page):
+    return "\n".join(re.findall(r"```python\n(.*?)```", (ROOT / "docs" / page).read_text(), re.S))
+
+
 def run_examples(page, directory, ending=""):
     """Runs the blocks of Python in a page as one program, and returns the lines that it prints."""
-    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs" / page).read_text(), re.S)
-    return run_program("\n".join([*blocks, ending]), directory)
+    return run_program(program_of(page) + ending, directory)
 
 
 def run_program(text, directory):
@@ -39,8 +42,11 @@ def test_the_examples_of_released_manuals(tmp_path):
     (tmp_path / "simulations").symlink_to(ROOT / "simulations")
     lines = {line for file in (ROOT / "tests/released/examples").iterdir() for line in file.read_text().splitlines()}
     programs = [it["python"] for it in map(json.loads, sorted(lines)) if "python" in it]
+    # The tests above run these.
+    programs = [it for it in programs if it not in map(program_of, ["python.md", "simulator/python.md"])]
     assert programs
     # The names that the manuals leave to their readers.
     given = "import subprocess\ntexts, paths = ['a b'], []\n"
     for program in programs:
-        run_program(given + program, tmp_path)
+        # No tier installs ImageMagick.
+        run_program(given + program.replace('"convert"', '"echo"'), tmp_path)
