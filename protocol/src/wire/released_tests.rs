@@ -11,20 +11,24 @@ use super::activity::{Claim, Contribution, Report};
 use super::admission::*;
 use super::card::*;
 use super::claim::*;
+use super::copies::{self, Attestation, CopyRequest, CopyResponse, Room, RunMark};
 use super::forwarding::{self, Ask, Notice, Referral};
 use super::offer::*;
 use super::outboard;
 use super::reach::*;
 use super::records::*;
 use super::roster::*;
+use super::standing::Testimony;
 use super::submission::*;
 use super::transfer::*;
 use super::upkeep::*;
 use crate::codec::Message;
+use crate::disclosure::Readers;
 use crate::name::{Digest, OutputRef, ThunkName, ValueName};
 use crate::overlay::differences::{Fingerprint, Held};
 use crate::peer::PeerId;
-use crate::sched::failover::{Role, Status, Vote};
+use crate::sched::estimate::Kind;
+use crate::sched::failover::{Lineup, Role, Status, Steadiness, Vote};
 use crate::sched::force::FailureClass;
 use crate::thunk::{
     DeviceCounts, Devices, Function, Input, InputMode, Isolation, Limits, Output, OutputObject,
@@ -397,12 +401,101 @@ fn activity(samples: &mut Samples) {
     samples.add("report", [report]);
 }
 
+fn result_copies(samples: &mut Samples) {
+    let attestation = Attestation {
+        builder: certificate(Roles::MEMBER),
+        reduction: reduction(),
+        readers: Readers { allowed: Some(vec!["a".to_owned()]), denied: vec!["b".to_owned()] },
+        bytes: 11,
+        made_s: 12,
+        signature: SIGNATURE,
+    };
+    samples.bytes("signed.attestation", &attestation.signed_bytes().unwrap());
+    samples.add("attestation", [attestation.clone()]);
+    let steadiness = Steadiness { sleeps: true, uptime: Span::from_us(3) };
+    let greeting = |room| copies::Greeting {
+        terms: copies::Terms { room, steadiness },
+        withdrawn: vec![(RunMark::of(&reduction()).unwrap(), 4)],
+    };
+    let requests = [
+        CopyRequest::Greet(greeting(Room::None)),
+        CopyRequest::Greet(greeting(Room::Share)),
+        CopyRequest::Check(vec![attestation.id()]),
+        CopyRequest::Offer(vec![attestation.clone()], true),
+        CopyRequest::Ask([RecordKey::Provider(digest(5))].into()),
+    ];
+    samples.add("copy-request", requests);
+    let responses = [
+        CopyResponse::Greeting(greeting(Room::All)),
+        CopyResponse::Kept(vec![true, false]),
+        CopyResponse::Later,
+        CopyResponse::Found(vec![], vec![attestation]),
+    ];
+    samples.add("copy-response", responses);
+}
+
+fn keepers(samples: &mut Samples) {
+    let (id, isolation) = (SubmissionId(value(1)), Isolation::Mapped);
+    let lineup = Lineup { generation: 2, keepers: vec![peer(3)] };
+    let charter = Charter {
+        owner: peer(4),
+        isolation,
+        eligible: Some([peer(5)].into()),
+        lineup: lineup.clone(),
+    };
+    samples.add("charter", [charter.clone()]);
+    let status =
+        Status { vote: Vote { term: 6, accepted: None, committed: None }, role: Role::Leader };
+    let counts = ThunkCounts { finished: 7, left: 8 };
+    let requests = [
+        KeeperRequest::Describe,
+        KeeperRequest::Copy(id, isolation),
+        KeeperRequest::Keep(id, charter, Span::from_us(9)),
+        KeeperRequest::News(id, KeeperNews { lineup, status, counts }),
+    ];
+    samples.add("keeper-request", requests);
+    let replies = [
+        KeeperReply::Steadiness(Steadiness { sleeps: true, uptime: Span::from_us(2) }),
+        KeeperReply::Working(3),
+        KeeperReply::Done,
+        KeeperReply::Interrupted("how".to_owned()),
+        KeeperReply::Refused("why".to_owned()),
+    ];
+    samples.add("keeper-reply", replies);
+}
+
+fn progress_and_standing(samples: &mut Samples) {
+    let orphans = [(ThunkHint::of(ThunkName(digest(3))), Span::from_us(4))].into();
+    let progress = Progress { reserve: 1, starved: [LeaseId(2)].into(), orphans };
+    samples.add("progress", [FromWorker::Progress(progress)]);
+    samples.add("pacing", [FromRequester::Report { resumes: true }, FromRequester::Crowded(5)]);
+    let testimony = Testimony {
+        proven: [(peer(1), (Cohort(2), 3))].into(),
+        kinds: [Kind::new("cc", None)].into(),
+        breaches: [(Cohort(4), 5)].into(),
+    };
+    samples.add("testimony", [testimony]);
+}
+
 #[test]
 fn messages_have_the_bytes_of_the_release() {
     let mut samples = Samples::default();
     for add in [
-        admission, rosters, leasing, transfer, records, jobs, objects, cards, upkeep, reach,
-        forwarders, activity,
+        admission,
+        rosters,
+        leasing,
+        transfer,
+        records,
+        jobs,
+        objects,
+        cards,
+        upkeep,
+        reach,
+        forwarders,
+        activity,
+        result_copies,
+        keepers,
+        progress_and_standing,
     ] {
         add(&mut samples);
     }
