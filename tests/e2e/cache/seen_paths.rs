@@ -81,6 +81,17 @@ const USES: [&str; 17] = [
 const USES_OF_C: usize = 12;
 const NAMES: [&str; 5] = ["__FILE__", "__FILE__", "__BASE_FILE__", "JOIN(__, FILE__)", "PLACE"];
 
+#[test]
+fn a_message_that_returns_before_abort_is_no_assertion() {
+    let text =
+        format!("{HEADER}int main(int n) {{ if (n) return fprintf(stderr, __FILE__); abort(); }}");
+    compare(
+        DEBUG,
+        &owned(&[("p.c", &text), ("build.sh", "gcc -w -g $R/p.c -o p")]),
+        "./p 2>&1 || :",
+    );
+}
+
 fn draw_program(random: &mut Random, compiler: &str) -> Vec<(String, String)> {
     let mut files = owned(&[("include/all.h", HEADER), ("include/place.h", "puts(__FILE__);\n")]);
     let extras = [

@@ -14,7 +14,9 @@ pub(super) fn uses(tokens: &[Token], symbols: &Symbols) -> BuiltIns {
         |at: usize, wanted: &[Symbol]| wanted.iter().zip(at..).all(|(it, at)| symbol(at) == *it);
     let is_report = |open: usize, close: usize| match symbol(open.wrapping_sub(1)) {
         Symbol::FPRINTF => {
-            has(open + 1, &[Symbol::STDERR, Symbol::COMMA])
+            // After `return` or a condition, `abort` need not follow.
+            matches!(*symbols.text(symbol(open.wrapping_sub(2))), [b'{' | b';'])
+                && has(open + 1, &[Symbol::STDERR, Symbol::COMMA])
                 && has(close + 1, &[Symbol::SEMICOLON, Symbol::ABORT, Symbol::OPEN, Symbol::CLOSE])
         }
         name => REPORTERS.split(' ').any(|it| *it.as_bytes() == *symbols.text(name)),
