@@ -9,6 +9,7 @@ use std::sync::atomic::Ordering;
 
 use mesh_protocol::disclosure::Restriction;
 
+use super::marks::Marks;
 use super::owners::Owners;
 use super::projects::other_project;
 use super::{Privacy, Refusal, process};
@@ -42,7 +43,29 @@ pub(super) struct Directory {
     project: Owners,
     /// Owners by marks, and by being a build directory.
     others: Owners,
-    pub(super) has_marks: bool,
+    /// True if there are marks for paths below it.
+    has_marks: bool,
+    /// Place of the marks that follow it, if there are any.
+    following: Option<PathBuf>,
+    /// In a build directory, the directory of the sources that it mirrors.
+    sources: Option<PathBuf>,
+    /// True if Cargo puts its products here, each beside a list of its sources.
+    has_products: bool,
+}
+
+impl Directory {
+    /// Returns true if its files may have further owners.
+    pub(super) fn has_owned_files(&self) -> bool {
+        self.has_marks || self.following.is_some() || self.has_products
+    }
+
+    fn marked(&self, marks: &Marks, entry: &Path) -> Owners {
+        let by_path = self.has_marks.then(|| marks.of_file(entry));
+        let by_place = self.following.as_ref().map(|it| Marks::of_file_in(it, entry));
+        let mut owners = Owners::default();
+        by_path.iter().chain(&by_place).for_each(|it| _ = owners.add(&marks.read(it)));
+        owners
+    }
 }
 
 /// A series of questions about files. It looks at each directory once, so a later step needs a new one.
@@ -81,6 +104,10 @@ impl Inquiry {
         is_root.then(|| Owners([(directory.to_owned(), !restriction.is_empty())].into()))
     }
 
+    fn project_around(&mut self, directory: &Path) -> Owners {
+        directory.ancestors().find_map(|it| self.project_at(it)).unwrap_or_default()
+    }
+
     fn directory(&mut self, path: &Path) -> Arc<Directory> {
         let generation = self.privacy.0.generation.load(Ordering::Acquire);
         if std::mem::replace(&mut self.generation, generation) != generation {
@@ -90,20 +117,24 @@ impl Inquiry {
             return Arc::clone(known);
         }
         let top = || Arc::new(Directory { has_marks: true, ..Directory::default() });
-        let mut found = path.parent().map_or_else(top, |it| self.directory(it));
-        if found.has_marks {
-            let (found, marks) = (Arc::make_mut(&mut found), &self.privacy.0.marks);
-            found.others.add(&marks.read(&marks.of_file(path)));
-            found.has_marks = marks.below(path).exists();
+        let above = path.parent().map_or_else(top, |it| self.directory(it));
+        let (marks, projects) = (&self.privacy.0.marks, &self.privacy.0.projects);
+        let mut found = Directory::clone(&above);
+        found.others.add(&above.marked(marks, path));
+        found.has_marks = above.has_marks && marks.below(path).exists();
+        found.following = marks.following(path).filter(|it| it.exists());
+        found.has_products =
+            above.has_products && path.ends_with("examples") || path.join(".cargo-lock").exists();
+        // Levels that the sources lack, such as CMakeFiles, are passed over.
+        let mirrored = || above.sources.as_ref()?.join(path.file_name()?).canonicalize().ok();
+        if let Some(sources) = projects.sources_of_part(path).or_else(mirrored) {
+            found.others.add(&self.project_around(&sources));
+            found.sources = Some(sources);
         }
         if let Some(project) = self.project_at(path) {
-            Arc::make_mut(&mut found).project = project;
+            found.project = project;
         }
-        if let Some(sources) = self.privacy.0.projects.sources_of(path)
-            && let Some(project) = sources.ancestors().find_map(|it| self.project_at(it))
-        {
-            Arc::make_mut(&mut found).others.add(&project);
-        }
+        let found = Arc::new(found);
         self.directories.insert(path.into(), Arc::clone(&found));
         found
     }
@@ -118,9 +149,12 @@ impl Inquiry {
 
     /// Adds the owners of a file or link in such a directory.
     pub(super) fn add_file(&mut self, path: &Path, owners: &mut Owners) {
-        if self.add_directory(path.parent().unwrap_or(path), owners).has_marks {
-            let marks = &self.privacy.0.marks;
-            owners.add(&marks.read(&marks.of_file(path)));
+        let around = self.add_directory(path.parent().unwrap_or(path), owners);
+        owners.add(&around.marked(&self.privacy.0.marks, path));
+        if around.has_products {
+            for directory in self.privacy.0.projects.sources_of_product(path) {
+                self.add_directory(&directory, owners);
+            }
         }
     }
 
@@ -169,14 +203,15 @@ impl Inquiry {
     /// Returns the owners of a path, and of everything below it.
     pub fn of_all_at(&mut self, path: &Path) -> Owners {
         let (mut owners, place) = (self.of_path(path), self.real(path));
-        let marked = self.privacy.0.marks.files_below(&place).into_iter();
-        marked.filter(|it| it.exists()).for_each(|it| self.add_file(&it, &mut owners));
-        let mut left = vec![place];
+        let mut left = Vec::from_iter(place.is_dir().then_some(place));
         while let Some(directory) = left.pop() {
-            let entries = directory.read_dir().into_iter().flatten().flatten();
-            for entry in entries.filter(|it| it.file_type().is_ok_and(|it| it.is_dir())) {
-                self.add_directory(&entry.path(), &mut owners);
-                left.push(entry.path());
+            let has_owned_files = self.add_directory(&directory, &mut owners).has_owned_files();
+            for entry in directory.read_dir().into_iter().flatten().flatten() {
+                if entry.file_type().is_ok_and(|it| it.is_dir()) {
+                    left.push(entry.path());
+                } else if has_owned_files {
+                    self.add_file(&entry.path(), &mut owners);
+                }
             }
         }
         owners
@@ -254,14 +289,21 @@ impl Inquiry {
     pub fn mark(&mut self, file: &Path, owners: &Owners) {
         let (file, mut implied) = (self.real(file), Owners::default());
         let Some(parent) = file.parent() else { return };
-        let has_marks = self.add_directory(parent, &mut implied).has_marks;
+        let around = self.add_directory(parent, &mut implied);
         let mut added = owners.clone();
         added.0.retain(|root, _| !implied.0.contains_key(root));
-        if added.is_empty() && !has_marks {
+        if added.is_empty() && !around.has_owned_files() {
             return;
         }
         let is_new = !file.exists();
-        if self.privacy.write(&self.privacy.0.marks.of_file(&file), &added, is_new) {
+        let mut has_changed =
+            self.privacy.write(&self.privacy.0.marks.of_file(&file), &added, is_new);
+        if let Some(place) = self.privacy.0.marks.following(parent) {
+            let restricted = self.restricted(added);
+            has_changed |=
+                self.privacy.write(&Marks::of_file_in(&place, &file), &restricted, is_new);
+        }
+        if has_changed {
             self.privacy.0.generation.fetch_add(1, Ordering::Release);
         }
     }

@@ -5,6 +5,7 @@
 //! owners/names/HASH             mark of an object, a thunk or a run: a link whose text is the hash of a set
 //! owners/restricted/HASH        mark of a project that has had a restriction
 //! owners/files/dtmp/dout/ma.o   mark of /tmp/out/a.o
+//! owners/places/ID/ma.o         the same for restricted owners, by the identity of the directory, which may be renamed
 //! ```
 //!
 //! A link is written at once and needs no block. Files have a tree, so that one look-up covers a directory without marks.
@@ -14,9 +15,9 @@ use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt, symlink};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use mesh_protocol::name::Digest;
 use parking_lot::Mutex;
@@ -66,8 +67,22 @@ impl Marks {
 
     /// Returns the place of the mark for a path without links.
     pub(super) fn of_file(&self, file: &Path) -> PathBuf {
-        let name = prefixed("m", file.file_name().unwrap_or_default());
-        self.below(file.parent().unwrap_or(file)).join(name)
+        Self::of_file_in(&self.below(file.parent().unwrap_or(file)), file)
+    }
+
+    pub(super) fn of_file_in(place: &Path, file: &Path) -> PathBuf {
+        place.join(prefixed("m", file.file_name().unwrap_or_default()))
+    }
+
+    /// Returns the place of the marks that follow a directory. No sweep removes them, because a deleted directory cannot
+    /// be told from a renamed one.
+    pub(super) fn following(&self, directory: &Path) -> Option<PathBuf> {
+        let found = directory.metadata().ok()?;
+        // Numbers of inodes are used again, and those of devices can change at a reboot.
+        let birth = found.created().ok().and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+        let name =
+            format!("{}-{}", found.ino(), birth.map_or(found.dev().into(), |it| it.as_nanos()));
+        Some(self.root.join("places").join(name))
     }
 
     /// Returns the place of all marks below a directory.

@@ -82,13 +82,16 @@ struct State {
 impl Privacy {
     /// Returns the owners that the store in this directory knows, without opening it.
     pub fn of_store(root: &Path) -> Self {
+        let marks = Marks::at(root.join("owners"));
+        let inherited =
+            process::name_of(std::process::id()).map(|it| marks.read(&marks.of_name(it)));
         Self(Arc::new(State {
-            marks: Marks::at(root.join("owners")),
+            marks,
             generation: AtomicU64::new(0),
             projects: Projects::default(),
             steps: Mutex::default(),
             outlines: Mutex::default(),
-            absorbed: Mutex::default(),
+            absorbed: Mutex::new((0, inherited.unwrap_or_default())),
             used: Mutex::default(),
             refusals: Mutex::default(),
             failure: Mutex::default(),
@@ -110,6 +113,11 @@ impl Privacy {
         if name.length > 0 {
             self.write(&self.0.marks.of_name(name), owners, true);
         }
+    }
+
+    /// Passes owners to all work of a process that is about to become mesh.
+    pub fn mark_process(&self, pid: u32, owners: &Owners) {
+        process::name_of(pid).into_iter().for_each(|it| self.mark_object(it, owners));
     }
 
     /// Returns true if other members may learn that this machine has an object.

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use mesh_protocol::disclosure::{Audience, Restriction};
+use mesh_protocol::name::Digest;
 use parking_lot::Mutex;
 
 /// Returns the restriction in a file of settings, or `None` if the file is invalid.
@@ -31,4 +32,12 @@ pub fn obey(restriction: Restriction, audience: Audience) {
 /// Makes a path an input of all later work of this process, as a list of items is.
 pub fn absorb(path: &Path) {
     ABSORBED.lock().extend(std::path::absolute(path));
+}
+
+/// Returns the name for the mark of a process. With its start, field 22 of proc_pid_stat(5), no later one has it.
+pub(super) fn name_of(pid: u32) -> Option<Digest> {
+    let status = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let status = String::from_utf8_lossy(&status);
+    let start = status.rsplit_once(") ")?.1.split(' ').nth(19)?;
+    Some(Digest::of(format!("process {pid} {start}").as_bytes()))
 }

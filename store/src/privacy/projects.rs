@@ -1,6 +1,6 @@
 //! Recognises the directories of projects, and those in which they are built.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fs::{File, Metadata};
 use std::io::{ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt;
@@ -27,7 +27,14 @@ const RECORDS: [(&str, &str, char); 3] = [
     ("Makefile", "\nabs_top_srcdir = ", '\n'),
 ];
 
-/// Number of bytes of such a file that are searched.
+/// The same for each subdirectory of CMake, whose sources can be anywhere.
+const RECORD_OF_PART: (&str, &str, char) =
+    ("cmake_install.cmake", "# Install script for directory: ", '\n');
+
+/// Maximum size of Cargo's list of the sources of a product, in bytes.
+const LIST_BYTES_MAX: u64 = 64 << 20;
+
+/// Number of bytes of a record that are searched.
 const READ_BYTES: u64 = 1 << 20;
 
 /// Mode of a directory such as `/tmp`.
@@ -58,6 +65,7 @@ impl<T: Clone> Parsed<T> {
 pub(super) struct Projects {
     settings: Parsed<Restriction>,
     sources: Parsed<Option<PathBuf>>,
+    products: Parsed<Vec<PathBuf>>,
     checkouts: Mutex<HashMap<PathBuf, bool>>,
 }
 
@@ -74,8 +82,30 @@ impl Projects {
         *self.checkouts.lock().entry(directory.to_owned()).or_insert_with(|| is_checkout(directory))
     }
 
-    pub(super) fn sources_of(&self, directory: &Path) -> Option<PathBuf> {
-        RECORDS.into_iter().find_map(|(name, before, after)| {
+    /// Returns the directories of the sources that Cargo lists for a program or library.
+    pub(super) fn sources_of_product(&self, product: &Path) -> Vec<PathBuf> {
+        let list = product.with_extension("d");
+        let Some(found) = list.metadata().ok().filter(|_| list != product) else {
+            return Vec::new();
+        };
+        self.products.get(&list, &found, || {
+            let bytes = crate::files::read(&list, LIST_BYTES_MAX).unwrap_or_default();
+            let text = String::from_utf8_lossy(&bytes).replace("\\ ", "\0");
+            let sources =
+                text.split([' ', '\n']).skip(1).map(|it| PathBuf::from(it.replace('\0', " ")));
+            let directories =
+                BTreeSet::from_iter(sources.filter_map(|it| Some(it.parent()?.to_owned())));
+            directories.iter().filter_map(|it| it.canonicalize().ok()).collect()
+        })
+    }
+
+    /// Returns the recorded sources of a build directory, or of one inside it.
+    pub(super) fn sources_of_part(&self, directory: &Path) -> Option<PathBuf> {
+        self.recorded(directory, &RECORDS).or_else(|| self.recorded(directory, &[RECORD_OF_PART]))
+    }
+
+    fn recorded(&self, directory: &Path, records: &[(&str, &str, char)]) -> Option<PathBuf> {
+        records.iter().find_map(|&(name, before, after)| {
             let path = directory.join(name);
             self.sources.get(&path, &path.metadata().ok().filter(Metadata::is_file)?, || {
                 let mut bytes = Vec::new();
@@ -107,7 +137,7 @@ pub fn settings_in(directory: &Path) -> Option<PathBuf> {
 
 /// Returns the sources of a build directory, as its build system has recorded them.
 pub fn sources_of(directory: &Path) -> Option<PathBuf> {
-    Projects::default().sources_of(directory)
+    Projects::default().recorded(directory, &RECORDS)
 }
 
 /// Returns the root of the project that a path without links belongs to, unless that is `project` or none.

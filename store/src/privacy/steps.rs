@@ -103,7 +103,7 @@ impl Store {
                 continue;
             }
             let mut around = Owners::default();
-            let has_marks = inquiry.add_directory(&path, &mut around).has_marks;
+            let has_marks = inquiry.add_directory(&path, &mut around).has_owned_files();
             let (has_files, inner) =
                 if path.is_dir() { self.outline(name) } else { (true, Vec::new()) };
             // A directory that only leads to others may belong to a larger project, which has not opted in to volunteers.

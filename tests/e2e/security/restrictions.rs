@@ -169,6 +169,16 @@ fn no_other_member_holds_the_canary_of_cmake_cargo_or_python() {
 }
 
 #[test]
+fn restrictions_follow_renamed_directories_plain_build_systems_and_nested_calls() {
+    let rust = Path::new(env!("CARGO")).parent().unwrap().display();
+    let mut trial = Trial::new();
+    for script in part("indirect") {
+        trial.case(&part("restriction")[0], &format!("PATH=$PATH:{rust}; restrict; {script}"));
+    }
+    trial.finish();
+}
+
+#[test]
 fn the_free_steps_of_a_mixed_build_travel_and_no_archive_has_the_others() {
     let mut trial = Trial::new();
     let log = trial.run("canary-0001", &part("mixed").join("\n"));

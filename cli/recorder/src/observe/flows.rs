@@ -68,7 +68,16 @@ impl Flows {
                     self.write(pid, path);
                 }
             }
-            SystemCall::Execute { path, .. } => self.read(pid, path),
+            SystemCall::Execute { path, .. } => {
+                self.read(pid, path);
+                // Its arguments and variables may have the data.
+                let owners = self.of_process(pid);
+                if !owners.is_empty()
+                    && (path.ends_with("mesh") || Inode::at(path) == Inode::at("/proc/self/exe"))
+                {
+                    self.privacy.mark_process(process_of(pid), &owners);
+                }
+            }
             SystemCall::Change(
                 Change::Move(from, to) | Change::MoveWithFlags(from, to) | Change::Link(from, to),
             ) => {
@@ -92,7 +101,9 @@ impl Flows {
         if !is_of_system(path) && path.is_file() {
             let owners = self.inquiry.of_path(absolute(path).as_deref().unwrap_or(path));
             let owners = self.inquiry.restricted(owners);
-            self.receive(pid, &owners);
+            if self.common.clone().add(&owners) && !reads_only_dependencies(pid, path) {
+                self.receive(pid, &owners);
+            }
         }
     }
 
@@ -216,6 +227,19 @@ pub fn mark_unwatched(
     let outputs = outputs.into_iter().filter(|it| takes_marks(it));
     outputs.chain(paths.into_iter().filter(is_new)).for_each(|it| inquiry.mark(&it, &owners));
     owners
+}
+
+/// Returns true if make or Ninja reads a dependency file that has no variable, function or recipe. That only decides which
+/// steps run, so the free ones stay free.
+fn reads_only_dependencies(pid: Pid, path: &Path) -> bool {
+    const BYTES_MAX: u64 = 4 << 20;
+    path.extension().is_some_and(|it| it == "d")
+        && program_of(pid)
+            .is_some_and(|it| ["make", "gmake", "ninja"].iter().any(|name| it == *name))
+        && mesh_store::files::read(path, BYTES_MAX).is_ok_and(|text| {
+            !text.iter().any(|it| b"=$;\t".contains(it))
+                && !text.windows(7).any(|it| it == b"define ")
+        })
 }
 
 /// Returns false for devices, and for the state that tools keep for all projects.
