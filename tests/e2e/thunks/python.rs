@@ -7,7 +7,19 @@ use mesh_tests::{binary, skip};
 
 #[test]
 fn the_tests_of_the_python_package_pass() {
-    pytest("--ignore=tests/test_examples.py");
+    let apart =
+        ["examples", "labels", "video", "manual"].map(|it| format!("--ignore=tests/test_{it}.py"));
+    pytest(&apart.join(" "));
+}
+
+#[test]
+fn the_media_commands_check_their_work() {
+    pytest("tests/test_labels.py tests/test_video.py");
+}
+
+#[test]
+fn the_programs_of_all_manuals_run() {
+    pytest("tests/test_manual.py");
 }
 
 #[test]
@@ -33,7 +45,7 @@ fn pytest(selection: &str) {
     let Some(python) = python() else { return };
     let output = Command::new(python)
         .args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "-rs", "--no-fold-skipped"])
-        .arg(selection)
+        .args(selection.split(' '))
         .current_dir(root.join("cli/python"))
         .env("MESH", binary())
         .env("PYTHONDONTWRITEBYTECODE", "1")
