@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, AtFlags, CWD};
+use rustix::fs::{Access, AtFlags, CWD, StatxFlags};
 
 /// Suffix of the directory beside the journal.
 const SUFFIX: &str = ".undo";
@@ -126,7 +126,11 @@ impl BackupDirectories {
 
     fn above(&self, path: &Path) -> PathBuf {
         let parent = path.parent().unwrap_or(Path::new("/"));
-        let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
+        // No link leads from one mount to another, even of the same device.
+        let device = |path: &Path| {
+            let found = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID);
+            Some((fs::metadata(path).ok()?.dev(), found.ok().map(|it| it.stx_mnt_id)))
+        };
         let here = device(parent);
         let is_fit = |above: &&Path| {
             above.parent().is_some()
