@@ -155,8 +155,9 @@ fn no_marked_value_is_in_a_copy_or_an_archive() {
         ),
     ] {
         team.shell(line).ok();
+        // The last line also restricts the earlier results that have not left yet.
+        crate::cache::wait_until_copied(team.members.home(0));
     }
-    crate::cache::wait_until_copied(team.members.home(0));
     team.shell("mesh stop; mesh store save archive").ok();
     assert_ne!(team.stored("open-result"), "");
     assert_eq!(team.stored(MARK) + &team.stored("denied-result") + &team.stored("char t"), "");
