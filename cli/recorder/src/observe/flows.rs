@@ -69,9 +69,9 @@ impl Flows {
                 }
             }
             SystemCall::Execute { path, .. } => {
-                self.read(pid, path);
-                // Its arguments and variables may have the data.
+                // Arguments and variables may have the data. The program of mesh itself is no input of its work.
                 let owners = self.of_process(pid);
+                self.read(pid, path);
                 if !owners.is_empty()
                     && (path.ends_with("mesh") || Inode::at(path) == Inode::at("/proc/self/exe"))
                 {
