@@ -1,4 +1,4 @@
-//! What the mapper and its engine agree on. The engine compiles this file too.
+//! Definitions that the mapper shares with its engine. The engine compiles this file too.
 
 /// Name of the root in the directory of a job.
 pub(crate) const ROOT: &str = "root";
