@@ -152,8 +152,9 @@ impl Inquiry {
         let around = self.add_directory(path.parent().unwrap_or(path), owners);
         owners.add(&around.marked(&self.privacy.0.marks, path));
         if around.has_products {
-            for directory in self.privacy.0.projects.sources_of_product(path) {
-                self.add_directory(&directory, owners);
+            match self.privacy.0.projects.sources_of_product(path) {
+                Some(sources) => sources.iter().for_each(|it| _ = self.add_directory(it, owners)),
+                None => _ = owners.add(&Owners::unknown()),
             }
         }
     }

@@ -65,7 +65,7 @@ impl<T: Clone> Parsed<T> {
 pub(super) struct Projects {
     settings: Parsed<Restriction>,
     sources: Parsed<Option<PathBuf>>,
-    products: Parsed<Vec<PathBuf>>,
+    products: Parsed<Option<Vec<PathBuf>>>,
     checkouts: Mutex<HashMap<PathBuf, bool>>,
 }
 
@@ -82,20 +82,20 @@ impl Projects {
         *self.checkouts.lock().entry(directory.to_owned()).or_insert_with(|| is_checkout(directory))
     }
 
-    /// Returns the directories of the sources that Cargo lists for a program or library.
-    pub(super) fn sources_of_product(&self, product: &Path) -> Vec<PathBuf> {
+    /// Returns the directories of the sources that Cargo lists for a program or library; nothing if the list cannot be read.
+    pub(super) fn sources_of_product(&self, product: &Path) -> Option<Vec<PathBuf>> {
         let list = product.with_extension("d");
-        let Some(found) = list.metadata().ok().filter(|_| list != product) else {
-            return Vec::new();
+        let Some(found) = list.metadata().ok().filter(|it| !it.is_dir() && list != product) else {
+            return Some(Vec::new());
         };
         self.products.get(&list, &found, || {
-            let bytes = crate::files::read(&list, LIST_BYTES_MAX).unwrap_or_default();
+            let bytes = crate::files::read(&list, LIST_BYTES_MAX).ok()?;
             let text = String::from_utf8_lossy(&bytes).replace("\\ ", "\0");
             let sources =
                 text.split([' ', '\n']).skip(1).map(|it| PathBuf::from(it.replace('\0', " ")));
             let directories =
                 BTreeSet::from_iter(sources.filter_map(|it| Some(it.parent()?.to_owned())));
-            directories.iter().filter_map(|it| it.canonicalize().ok()).collect()
+            Some(directories.iter().filter_map(|it| it.canonicalize().ok()).collect())
         })
     }
 
@@ -145,4 +145,18 @@ pub fn sources_of(directory: &Path) -> Option<PathBuf> {
 pub fn other_project<'p>(path: &'p Path, project: &Path) -> Option<&'p Path> {
     let mut inner = path.ancestors().take_while(|it| *it != project);
     inner.find(|it| it.join(PROJECT_FILE).exists() || !it.starts_with(project) && is_checkout(it))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_product_whose_list_cannot_be_read_has_unknown_sources() {
+        let place = tempfile::tempdir().unwrap();
+        let sources = || Projects::default().sources_of_product(&place.path().join("app"));
+        assert_eq!(sources(), Some(Vec::new()));
+        File::create(place.path().join("app.d")).unwrap().set_len(LIST_BYTES_MAX + 1).unwrap();
+        assert_eq!(sources(), None);
+    }
 }
