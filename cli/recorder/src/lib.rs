@@ -73,5 +73,6 @@ pub use replay::end::RecordedEnd;
 pub use replay::inputs::{ChangedInput, InputChecker, Inputs, SectionInputs, Traces};
 pub use replay::key::Keys;
 pub use replay::maker::{Maker, Source, Standing};
+pub use replay::outlines::Outlines;
 pub use replay::variables::{ChangedVariables, VariableFingerprints};
 pub use trust::private_files;

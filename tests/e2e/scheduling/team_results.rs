@@ -340,11 +340,12 @@ fn pytest_runs_only_the_tests_that_ask_for_their_path() {
         return skip::missing("pytest is not installed: run tests/prepare/python");
     }
     let members = TestMesh::on_loopback(2);
-    let [alice, robert] =
-        pair(&members, &[("test_a.py", TESTS), ("lib.py", "def one(): return 1\n")]);
+    let [alice, robert] = pair(&members, &[("test_a.py", TESTS)]);
+    alice.write("lib.py", "def one(): return 1\ndef unused(): pass\n");
+    robert.write("lib.py", "def one(): return 1\ndef unused(): return __file__\n");
     assert!(alice.ran("pytest").iter().all(|test| test.ends_with("passed")));
     let tied = ["cwd", "file", "home", "resolve", "rootdir", "search", "tilde"];
     assert_eq!(robert.ran("pytest"), tied.map(|name| format!("test_{name} failed")));
-    robert.write("lib.py", "def one(): return 22\n");
+    robert.write("lib.py", "def one(): return 22\ndef unused(): pass\n");
     assert_eq!(robert.test("pytest").0["test_plain"], "failed");
 }

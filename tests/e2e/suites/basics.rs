@@ -218,11 +218,11 @@ fn a_hook_in_another_directory_applies_to_all_tests() {
 }
 
 #[test]
-fn a_process_of_pytest_collects_only_the_classes_of_its_tests() {
+fn a_process_of_pytest_collects_all_classes() {
     let (Some(project), mesh) = (with_pytest(), MeshHome::new()) else { return };
     project.edit(
         "mkdir own; printf '%s\\n' 'seen = set()' 'def pytest_generate_tests(metafunc): seen.add(metafunc.cls.__name__)' \
-         'class TestA:' ' class TestInner:' '  def test_wanted(self): assert seen == {\"TestInner\"}' \
+         'class TestA:' ' class TestInner:' '  def test_wanted(self): assert seen == {\"TestInner\", \"TestAB\"}' \
          'class TestAB:' ' def test_other(self): pass' > own/test_a.py",
     );
     let done = test(&project, &mesh, "-C own -f wanted pytest");
@@ -247,9 +247,9 @@ fn after_an_edit_pytest_runs_only_the_files_that_use_it() {
     assert_eq!((first.0.code, first.failed(), first.1.len()), (Some(1), BAD.to_vec(), 27));
     assert!(["assert 1 == 2", "captured"].iter().all(|it| first.output(BAD[1]).contains(it)));
     assert_eq!(test("").ran(), bad_file());
-    project.edit("echo '# more' >> pytest/tests/test_surroundings.py");
+    project.edit("sed -i 's/\\.close()/.detach()/' pytest/tests/test_surroundings.py");
     assert_eq!(test("-f surroundings -f answer").ran().len(), 2);
-    project.edit("echo '# more' >> pytest/answer.py");
+    project.edit("sed -i 's/== 42/> 41/' pytest/tests/test_answer.py");
     let edited = test("-j8 -f surroundings -f answer");
     assert_eq!((edited.0.code, edited.ran().len()), (Some(0), 20));
     assert_eq!(test("-- -k nothing").0.code, Some(5));
@@ -282,7 +282,7 @@ fn a_test_that_cannot_be_reused_is_watched_again_only_after_a_change() {
     project.edit(
         "python3 -c \"print(open('/proc/self/status').read().count('Seccomp:\\t2'))\" > plain",
     );
-    for edit in [":", ":", ":", "echo '# more' >> own/test_a.py"] {
+    for edit in [":", ":", ":", "echo ' str()' >> own/test_a.py"] {
         project.edit(edit);
         assert_eq!(test(&project, &mesh, "-C own pytest").ran().len(), 1);
     }

@@ -54,13 +54,13 @@ fn pytest_notices_each_new_file_that_matters() {
     assert_eq!(after(":").names("worker", "n1"), [PLAIN]);
     assert_eq!(after(&format!("{TOUCH}; {CLUTTER}")).ran(), [""; 0]);
     let added = after("echo 'def test(): pass' > tests/test_new.py");
-    assert_eq!(added.ran(), ["tests/test_new.py::test"]);
+    assert_eq!(added.ran(), ["tests/test_new.py::test", PLAIN]);
     for shadow in ["tests/colorsys.py", "colorsys/__init__.py"] {
         let edit = format!("mkdir -p colorsys; echo 'raise ValueError' > {shadow}");
         assert_eq!(after(&edit).failed(), [PLAIN]);
         assert_eq!(after("rm -r colorsys; rm -f tests/colorsys.py").0.code, Some(0));
     }
-    assert_eq!(after("echo 'X = 2' > lib.py").ran(), [PLAIN]);
+    assert_eq!(after("echo 'X = 2' > lib.py").ran(), added.ran());
     let hook = "echo 'def pytest_runtest_call(): assert 0' >";
     assert_eq!(after(&format!("{hook} conftest.py")).failed().len(), 2);
     assert_eq!(after("rm conftest.py").0.code, Some(0));

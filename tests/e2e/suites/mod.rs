@@ -1,7 +1,10 @@
 //! `mesh test`: suites of tests on the mesh.
 
 mod basics;
+mod edits;
 mod inputs;
+mod nothing_lost;
+mod plugins;
 mod real_suites;
 mod reports;
 mod runner_compatibility;

@@ -85,7 +85,7 @@ fn a_python_package() {
     };
     let plain = "python3 -m pytest -q -rp tests | awk '$1 == \"PASSED\" { print $2 }'";
     compare(&project, &mesh, plain, "pytest tests");
-    project.edit("echo '# more' >> tests/test_recipes.py");
+    project.edit("echo '        str()' >> tests/test_recipes.py");
     let again = test(&project, &mesh, "pytest tests");
     let files =
         BTreeSet::from_iter(again.ran().into_iter().filter_map(|name| name.split("::").next()));

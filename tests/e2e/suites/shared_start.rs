@@ -1,4 +1,4 @@
-//! Files of pytest share the imports with which they begin, where that changes no verdict.
+//! Files of pytest share their collection. They run in copies of its process, unless those would share more.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,8 +7,9 @@ use mesh_tests::{MeshHome, Project};
 
 use crate::suites::basics::{pytest_with, test};
 
-/// A test that notes which import of the package it has seen.
-const NOTING: &str = "import pkg\ndef test(): pkg.check(); print(pkg.AT, file=open('seen', 'a'))\n";
+/// A test that notes which import of the package it has seen, and its process.
+const NOTING: &str =
+    "import os, pkg\ndef test(): pkg.check(); print(pkg.AT, os.getpid(), file=open('seen', 'a'))\n";
 
 /// Returns a project with four such files, and with more in its package.
 fn project(more: &str, others: &[(&str, &str)]) -> Option<Project> {
@@ -17,10 +18,11 @@ fn project(more: &str, others: &[(&str, &str)]) -> Option<Project> {
     pytest_with(&[&files[..], &[("pkg.py", &package)], others].concat())
 }
 
-/// Runs all tests, which have to pass, and returns the number of imports that they have seen.
-fn imports(project: &Project) -> usize {
+/// Runs all tests, which have to pass after one import, and returns the number of their processes.
+fn processes(project: &Project) -> usize {
     test(project, &MeshHome::new(), "-j1").0.ok();
     let seen = fs::read_to_string(project.directory().join("seen")).unwrap();
+    assert_eq!(BTreeSet::from_iter(seen.lines().map(|it| it.split(' ').next())).len(), 1);
     BTreeSet::from_iter(seen.lines()).len()
 }
 
@@ -28,7 +30,7 @@ fn imports(project: &Project) -> usize {
 fn files_import_their_package_once_and_after_their_conftest() {
     let conftest = [("conftest.py", "import os\nos.environ['SET'] = '1'\n")];
     let Some(project) = project("assert os.environ['SET']", &conftest) else { return };
-    assert_eq!(imports(&project), 1);
+    assert_eq!(processes(&project), 4);
 }
 
 #[test]
@@ -37,7 +39,7 @@ fn each_file_finds_the_seed_and_the_streams_of_the_start() {
     let more = "import random, sys\nOUT = sys.stdout\n\
                 def check(): assert OUT is sys.stdout and random.getstate() == random.Random(42).getstate()";
     let Some(project) = project(more, &conftest) else { return };
-    assert_eq!(imports(&project), 1);
+    assert_eq!(processes(&project), 4);
 }
 
 #[test]
@@ -51,22 +53,25 @@ fn a_package_that_the_project_hides_stays_hidden() {
 }
 
 #[test]
-fn a_file_that_prepares_its_import_starts_alone() {
+fn a_file_can_prepare_its_import() {
     let text = "import os\nos.environ['SET'] = '1'\nimport pkg\ndef test(): assert pkg.SET\n";
     let Some(project) = project("SET = os.getenv('SET')", &[("test_0.py", text)]) else { return };
-    assert_eq!(imports(&project), 1);
+    assert_eq!(processes(&project), 4);
 }
 
 #[test]
-fn a_start_that_leaves_a_thread_or_a_directory_is_not_shared() {
+fn a_process_that_owns_more_than_its_memory_is_not_copied() {
     for more in [
         "import threading\nthread = threading.Thread(target=time.sleep, args=[600], daemon=True)\n\
          thread.start()\ndef check(): assert thread.is_alive()",
+        "FILE = open(__file__)",
+        "import socket\nPAIR = socket.socketpair()",
+        "import mmap\nSHARED = mmap.mmap(-1, 1)",
         "PID = os.getpid()\ndef check(): assert PID == os.getpid()",
         "import tempfile\nplace = tempfile.TemporaryDirectory()\ndef check(): os.listdir(place.name)",
     ] {
         let Some(project) = project(more, &[]) else { return };
-        assert_eq!(imports(&project), 4, "{more}");
+        assert_eq!(processes(&project), 1, "{more}");
     }
 }
 
@@ -81,8 +86,10 @@ fn an_edit_of_a_shared_module_runs_all_its_files_again() {
         return;
     };
     assert_eq!(test(&project, &mesh, "-j1").ran().len(), 3);
-    project.edit("echo 'x = 1' > own.py");
-    assert_eq!(test(&project, &mesh, "-j1").ran(), ["test_0.py::test"]);
+    project.edit("echo 'import pkg; pkg.check = None' > own.py");
+    assert_eq!(test(&project, &mesh, "-j1").failed().len(), 3);
+    project.edit(": > own.py");
+    assert_eq!(test(&project, &mesh, "-j1").ran(), [""; 0]);
     project.edit("echo 'def check(): assert False' > pkg.py");
     assert_eq!(test(&project, &mesh, "-j1").failed().len(), 3);
 }

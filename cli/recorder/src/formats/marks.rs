@@ -5,9 +5,9 @@
 //!
 //! | below `/.mesh/` | meaning | in |
 //! |---|---|---|
-//! | `section`, `reporting`, `time/INODE`, `setup/INODE`, `modules/INODE` | a [`DriverMessage`] | system calls |
+//! | `section`, `reporting`, `loading`, `loaded`, `time/INODE`, `setup/INODE`, `modules/INODE` | a [`DriverMessage`] | system calls |
 //! | `chance/none`, `chance/drawn`, `chance/clock` | a [`Verdict`] of the probe | system calls |
-//! | `team/KIND`, a line with a test function or nothing, and one with a text | a [`Fact`] | system calls, observations, sections |
+//! | `team/KIND`, a line with a test function, a digest, uses of code or nothing, and one with a text | a [`Fact`] | system calls, observations, sections |
 //! | the same with the kind `usage` | a [`Usage`] | manifests, shared results, the first section of a report |
 //! | `narrow/`, a digest or nothing, and a path | a [`Narrowing`] | sections |
 //!
@@ -52,6 +52,8 @@ pub(crate) enum DriverMessage {
     Section,
     /// This process and its copies report each time that Python code uses.
     Reporting,
+    /// This thread begins or ceases to open files for uses that the driver reports.
+    Loading(bool),
     /// It has used the time of the file with this inode.
     Time(u64),
     /// The next listing of the directory with this inode needs only these names.
@@ -68,6 +70,7 @@ impl DriverMessage {
         let (name, number) = mark.split_once('/').unwrap_or((mark, ""));
         match (name, number.parse()) {
             ("reporting", _) => Some(Self::Reporting),
+            ("loading" | "loaded", _) => Some(Self::Loading(name == "loading")),
             ("time", Ok(inode)) => Some(Self::Time(inode)),
             ("setup", Ok(inode)) => Some(Self::Listing(inode, Names::OfSetup)),
             ("modules", Ok(inode)) => Some(Self::Listing(inode, Names::OfModules)),
@@ -125,6 +128,15 @@ pub(crate) fn encode_fact(fact: &Fact) -> OsString {
         Fact::Environment(key, values) => ("environment", "", format!("{key} {values}").into()),
         Fact::Wrote(path) => ("wrote", "", path.into()),
         Fact::Finding(finding) => ("finding", "", finding.name().into()),
+        Fact::Left(path, content) => {
+            ("left", &content.map(|it| it.to_string()).unwrap_or_default(), path.into())
+        }
+        Fact::Code(path, uses) => {
+            let words = uses.iter().map(|(fingerprint, step)| format!("{fingerprint:x}:{step}"));
+            ("code", &Vec::from_iter(words).join(" "), path.into())
+        }
+        Fact::Followed => ("followed", "", OsString::new()),
+        Fact::Inspected(path) => ("inspected", "", path.into()),
     };
     let mut mark = OsString::from(format!("{FACT}{kind}\n{scope}\n"));
     mark.push(text);
@@ -155,6 +167,17 @@ pub(crate) fn decode_fact(mark: &OsStr) -> Option<Fact> {
             Fact::Environment(key.parse().ok()?, values.parse().ok()?)
         }
         b"wrote" => Fact::Wrote(path()),
+        b"left" => Fact::Left(path(), string(scope).parse().ok()),
+        b"code" => {
+            let decode = |word: &str| {
+                let (fingerprint, step) = word.split_once(':')?;
+                Some((u64::from_str_radix(fingerprint, 16).ok()?, step.parse().ok()?))
+            };
+            let uses: Option<_> = string(scope).split(' ').map(decode).collect();
+            uses.map_or_else(|| Fact::Inspected(path()), |uses| Fact::Code(path(), uses))
+        }
+        b"followed" => Fact::Followed,
+        b"inspected" => Fact::Inspected(path()),
         b"finding" => {
             Fact::Finding(Finding::ALL.into_iter().find(|it| it.name().as_bytes() == text)?)
         }
@@ -219,6 +242,8 @@ mod tests {
             (Fact::Read("/a".into()), "/.mesh/team/read\n\n/a"),
             (Fact::Wanted("/a".into()), "/.mesh/team/wanted\n\n/a"),
             (Fact::Word("/a".into()), "/.mesh/team/word\n\n/a"),
+            (Fact::Code("/a".into(), vec![(255, 10), (0, 0)]), "/.mesh/team/code\nff:10 0:0\n/a"),
+            (Fact::Left("/a".into(), None), "/.mesh/team/left\n\n/a"),
             (Fact::Python, "/.mesh/team/python\n\n"),
         ] {
             assert_eq!(encode_fact(&fact), mark);

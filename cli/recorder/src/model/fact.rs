@@ -7,6 +7,7 @@ use mesh_protocol::name::Digest;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::code::CodeUse;
 use super::ground::Finding;
 use super::nondeterminism::Code;
 
@@ -148,6 +149,14 @@ pub(crate) enum Fact {
     Wrote(PathBuf),
     /// A conclusion about the repetition of the result.
     Finding(Finding),
+    /// A test has left a file with this content, or has removed it.
+    Left(PathBuf, Option<Digest>),
+    /// A test driver has seen these uses of the [code](super::code) in a source.
+    Code(PathBuf, Vec<CodeUse>),
+    /// It has reported all such uses of its section.
+    Followed,
+    /// The sources at or below this path were used in other ways too.
+    Inspected(PathBuf),
 }
 
 /// The facts about one run, or about a section of it.

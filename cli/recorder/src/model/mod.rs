@@ -2,6 +2,7 @@
 
 pub(crate) mod block;
 pub(crate) mod change;
+pub(crate) mod code;
 pub(crate) mod command;
 pub(crate) mod fact;
 pub(crate) mod footprint;

@@ -250,6 +250,16 @@ impl Observation {
         }
     }
 
+    /// Returns true for a file that was read, and differs at most in its bytes.
+    pub(crate) fn holds_but_for_content(&self, path: &Path) -> bool {
+        let Self::Entry { found, access, uses_times, content: Some(_), .. } = self else {
+            return false;
+        };
+        let now = Status::at(path).map(|now| Status { length: found.length, ..now });
+        found.kind == FILE
+            && now.is_some_and(|it| found.is_equivalent(&it, *access, *uses_times, false))
+    }
+
     /// Returns true if a command would see the same at this path now.
     pub(crate) fn holds(&self, path: &Path, contents: &dyn Contents) -> bool {
         let found = fs::symlink_metadata(path);

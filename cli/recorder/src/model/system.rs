@@ -75,6 +75,11 @@ pub(crate) fn is_installed(file: &Path) -> bool {
         || INSTALLED.iter().any(|part| text.contains(part))
 }
 
+/// Returns true for a module of the user.
+pub(crate) fn is_source(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "py") && !is_installed(path)
+}
+
 /// Returns true for a file of a package of Python or Node.js, which may be inside of a project.
 pub(crate) fn is_package(file: &Path) -> bool {
     file.iter().any(|step| ["site-packages", "node_modules"].iter().any(|it| step == *it))

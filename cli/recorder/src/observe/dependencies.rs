@@ -91,7 +91,8 @@ impl DependencyFinder {
         }
         match call {
             SystemCall::Stat(path) if is_fact(path.as_ref()) => {
-                self.facts.extend(decode_fact(path.as_ref()))
+                let fact = decode_fact(path.as_ref());
+                self.facts.extend(fact.filter(|it| !matches!(it, Fact::Code(..))))
             }
             SystemCall::Stat(path) => self.access(thread, path),
             SystemCall::Open { path, flags } => {

@@ -16,6 +16,7 @@ use super::needs::Needs;
 use super::own::Own;
 use super::replacing::Replaced;
 use super::supply::Supply;
+use crate::model::code::CodeUse;
 use crate::model::fact::{Fact, Facts};
 use crate::model::listing::{DIRECTORY, Entries, FILE, Names, digest_of, entries_of};
 
@@ -117,6 +118,33 @@ impl<S: Supply> FileTrace<S> {
             section.facts.insert(fact.clone());
         }
         self.facts.insert(fact);
+    }
+
+    /// Records uses of the code in a source, which only concern the current section.
+    pub(super) fn use_code(&mut self, file: &Path, uses: Vec<CodeUse>) {
+        if let Some((place, section)) = self.resolve(file, true).zip(self.sections.last_mut()) {
+            section.facts.insert(Fact::Code(place, uses));
+        }
+    }
+
+    /// Records what the tests have left at the paths that they may have changed. Nothing restores that, so they run
+    /// again if it is gone.
+    fn note_left_files(&mut self) {
+        for (path, own) in self.own.iter().filter(|it| !system::is_python_cache(it.0)) {
+            let content = match Status::at(path) {
+                Some(now) if now.kind == FILE => Some(self.contents.digest(path)),
+                None if own.before.is_some() => Some(None),
+                _ => None,
+            };
+            for section in self.sections.iter_mut().filter(|it| it.paths.contains(path.as_os_str()))
+            {
+                section.facts.extend(content.map(|it| Fact::Left(path.clone(), it)));
+                // A source may have been read under another name.
+                if own.before.is_some() && (system::is_source(path) || path.is_dir()) {
+                    section.facts.insert(Fact::Inspected(path.clone()));
+                }
+            }
+        }
     }
 
     /// Records that a file is opened in order to append to it.
@@ -518,6 +546,7 @@ impl<S: Supply> FileTrace<S> {
             |fact: &Fact| !matches!(fact, Fact::Wrote(path) if !is_kept(path) || !path.is_file());
         self.facts.retain(lasts);
         self.sections.iter_mut().for_each(|section| section.facts.retain(lasts));
+        self.note_left_files();
         // The files of a test are not repeated.
         self.appended.clear();
         // Each section leaves out what only the others need.

@@ -12,7 +12,7 @@
 //!
 //! The driver of pytest says more, in [messages](crate::formats::marks::DriverMessage).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fs;
 use std::os::unix::ffi::OsStrExt;
@@ -24,9 +24,10 @@ use mesh_watch::{Pid, SystemCall};
 use super::files::FileTrace;
 use super::profiles::Profiles;
 use super::supply::Supply;
+use crate::model::fact::Fact;
 use crate::model::listing::Names;
 use crate::model::observation::Access;
-use crate::model::system::{PYTHON_CACHE, is_installed, source_of};
+use crate::model::system::{PYTHON_CACHE, is_installed, is_source, source_of};
 use crate::os::paths::absolute;
 use crate::programs::profile::{Profile, Times};
 use crate::programs::scripts::Language;
@@ -39,6 +40,8 @@ const FINDER_ACCESSES: u32 = 3;
 pub(super) struct Imports {
     interpreters: BTreeMap<Pid, Interpreter>,
     announced: BTreeMap<Pid, Announcement>,
+    /// If there is a driver, its threads that open files for uses that it reports.
+    loading: Option<BTreeSet<Pid>>,
 }
 
 /// The purpose of the next listing of a thread.
@@ -118,6 +121,23 @@ impl Imports {
         self.interpreters.remove(&pid);
     }
 
+    pub(super) fn set_loading(&mut self, thread: Pid, is_loading: bool) {
+        let loading = self.loading.get_or_insert_default();
+        _ = if is_loading { loading.insert(thread) } else { loading.remove(&thread) };
+    }
+
+    fn is_loading(&self, thread: Pid) -> bool {
+        self.loading.as_ref().is_some_and(|it| it.contains(&thread))
+    }
+
+    /// Makes all text of a source count that a thread uses without an announcement.
+    pub(super) fn inspect(&self, files: &mut FileTrace<impl Supply>, thread: Pid, place: &Path) {
+        if self.loading.is_some() && !self.is_loading(thread) && is_source(place) && place.is_file()
+        {
+            files.add_fact(Fact::Inspected(place.into()));
+        }
+    }
+
     /// Notes that the next listing of a thread needs only these names, if it is that of the directory with this inode.
     pub(super) fn announce(&mut self, pid: Pid, inode: u64, names: Names) {
         self.announced.insert(pid, Announcement { inode, names, is_open: false });
@@ -137,7 +157,7 @@ impl Imports {
                 if let Some(announced) = self.announced.remove(&pid).filter(|it| !it.is_open) {
                     self.announced.insert(pid, Announcement { is_open: true, ..announced });
                 }
-                if is_native(path) {
+                if is_native(path) && !self.is_loading(pid) {
                     profiles.set_times(pid, Times::Reported, Times::OfData);
                 }
                 check_compiled(files, path);
@@ -268,16 +288,13 @@ fn check_compiled(files: &mut FileTrace<impl Supply>, path: &Path) {
     }
 }
 
-/// Returns true for a module of the user.
-pub(super) fn is_source(path: &Path) -> bool {
-    path.extension().is_some_and(|it| it == "py") && !is_installed(path)
-}
-
 /// Returns true for a module whose machine code may use times without a report.
 fn is_native(file: &Path) -> bool {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let is_standard = file.parent().is_some_and(|it| it.ends_with("lib-dynload"));
-    name.ends_with(".so") && (!is_standard || name.starts_with("_ctypes."))
+    // The driver may have loaded the machine code of ctypes for itself.
+    file.parent().is_some_and(|it| it.ends_with("ctypes") || it.ends_with("ctypes/__pycache__"))
+        || name.ends_with(".so") && (!is_standard || name.starts_with("_ctypes."))
 }
 
 /// Returns true if a source has changed in the second in which it was compiled. Python may then run the old code.

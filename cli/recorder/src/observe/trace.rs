@@ -23,7 +23,7 @@ use super::nondeterminism::NondeterminismFinder;
 use super::overlap::Claims;
 use super::probe::Probe;
 use super::profiles::Profiles;
-use super::python::{self, Imports};
+use super::python::Imports;
 use super::supply::{NoSupplier, Supply};
 use super::variables::VariableReaders;
 use crate::formats::marks::{DriverMessage, Verdict, decode_fact, is_fact};
@@ -142,13 +142,17 @@ impl<S: Supply> Trace<S> {
         match call {
             SystemCall::Open { path, flags } => self.open(pid, path, *flags),
             SystemCall::Execute { path, arguments } => self.execute(pid, path, *arguments),
-            SystemCall::Stat(path) if is_fact(path.as_ref()) => {
-                if let Some(fact @ (Fact::Variable(_) | Fact::VariablesSeen | Fact::AnyVariable)) =
-                    decode_fact(path.as_ref())
-                {
-                    self.files.add_fact(fact);
-                }
-            }
+            SystemCall::Stat(path) if is_fact(path.as_ref()) => match decode_fact(path.as_ref()) {
+                Some(Fact::Code(file, uses)) => self.files.use_code(&file, uses),
+                Some(
+                    fact @ (Fact::Variable(_)
+                    | Fact::VariablesSeen
+                    | Fact::AnyVariable
+                    | Fact::Followed
+                    | Fact::Inspected(_)),
+                ) => self.files.add_fact(fact),
+                _ => {}
+            },
             SystemCall::Random(bytes, _) if !self.is_test => self.nondeterminism.draw(pid, *bytes),
             SystemCall::Stat(path) => self.access(pid, path, Access::Metadata),
             SystemCall::List { path, .. } => self.access(pid, path, Access::Content),
@@ -188,6 +192,7 @@ impl<S: Supply> Trace<S> {
                 self.imports.leave_to_driver(pid);
                 self.profiles.set_times(pid, Times::OfNamed, Times::Reported);
             }
+            DriverMessage::Loading(is_loading) => self.imports.set_loading(pid, is_loading),
             DriverMessage::Time(inode) => {
                 if self.files.use_time(inode)
                     && let Some(finder) = &mut self.dependencies
@@ -252,8 +257,11 @@ impl<S: Supply> Trace<S> {
             let profile = self.profiles.of(pid);
             // The content stands for the time by which Python accepts a compiled module.
             let is_source =
-                profile.times.are_reported() && python::is_source(&place) && place.is_file();
+                profile.times.are_reported() && system::is_source(&place) && place.is_file();
             self.files.observe(&place, if is_source { Access::Content } else { access }, profile);
+            if !is_source {
+                self.imports.inspect(&mut self.files, pid, &place);
+            }
         } else if system::may_be_absent(&place)
             || access == Access::Content && place == *system::SHARED_MEMORY
         {
@@ -342,6 +350,7 @@ impl<S: Supply> Trace<S> {
                 // Python reads the compiled form of a module, and only looks at its source.
                 let source = NondeterminismFinder::source_of(&place)
                     .and_then(|it| self.files.read_for(pid, &it));
+                self.imports.inspect(&mut self.files, pid, source.as_deref().unwrap_or(&place));
                 if !self.is_test {
                     self.nondeterminism.read(pid, source.as_deref().unwrap_or(&place));
                 }

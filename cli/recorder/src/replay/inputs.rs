@@ -13,13 +13,15 @@ use mesh_store::{BuildError, Store};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::outlines::Outlines;
 use crate::formats::objects::{put_observed, read_observed};
-use crate::model::fact::Fact;
+use crate::model::code::{UsedCode, first_concerned};
+use crate::model::fact::{Fact, Facts};
 use crate::model::footprint::Footprint;
 use crate::model::listing::{digest_of, entries_of};
-use crate::model::observation::{Observation, Observations};
+use crate::model::observation::{Contents, Observation};
 use crate::model::observed::{Observed, Section};
-use crate::model::system::{PYTHON_CACHE, is_python_cache};
+use crate::model::system::{PYTHON_CACHE, is_python_cache, is_source};
 use crate::model::uncacheable::Uncacheable;
 
 /// Stored observations of a test: those of the first section, and those of its own.
@@ -113,38 +115,115 @@ pub enum ChangedInput {
     /// They cannot be compared.
     #[error("the store no longer has the list of inputs")]
     Unknown,
+    /// The test has written or removed this file.
+    #[error("{0} is not as the test has left it")]
+    Output(PathBuf),
+}
+
+/// The differences between one part of some inputs and the files of this machine.
+#[derive(Debug)]
+struct Compared {
+    /// Sources that have this other content, and are the same otherwise.
+    edited: BTreeMap<PathBuf, Digest>,
+    code: UsedCode,
 }
 
 /// Compares inputs with the files of this machine. It checks the parts that tests have in common once.
 #[derive(Debug)]
 pub struct InputChecker {
     store: Store,
-    known: BTreeMap<Digest, Option<ChangedInput>>,
+    outlines: Outlines,
+    parts: BTreeMap<Digest, Result<Compared, ChangedInput>>,
+    /// The first step that a change concerns.
+    known: BTreeMap<Inputs, Option<(u32, ChangedInput)>>,
 }
 
 impl InputChecker {
     /// Creates a checker that has looked at nothing yet.
     pub fn new(store: Store) -> Self {
-        Self { store, known: BTreeMap::new() }
+        Self::with_outlines(store, Outlines::default())
+    }
+
+    /// Creates one that accepts edits of code which a test has not used.
+    pub fn with_outlines(store: Store, outlines: Outlines) -> Self {
+        Self { store, outlines, parts: BTreeMap::new(), known: BTreeMap::new() }
     }
 
     /// Returns the first input that has changed, if there is one.
     pub fn changed(&mut self, inputs: &Inputs) -> Option<ChangedInput> {
-        inputs.0.iter().find_map(|part| {
-            let check = || match read_observed(&self.store, *part) {
-                Some(observed) => first_change(&observed.seen, &self.store),
-                None => Some(ChangedInput::Unknown),
-            };
-            self.known.entry(*part).or_insert_with(check).clone()
+        self.changed_until(inputs, u32::MAX)
+    }
+
+    /// Returns the same for a test that was this step of its section.
+    pub fn changed_until(&mut self, inputs: &Inputs, step: u32) -> Option<ChangedInput> {
+        if !self.known.contains_key(inputs) {
+            let first = self.first_concerned(inputs).unwrap_or_else(|change| Some((0, change)));
+            self.known.insert(*inputs, first);
+        }
+        self.known[inputs].as_ref().filter(|it| it.0 <= step).map(|it| it.1.clone())
+    }
+
+    /// Returns a digest of the edited sources, if inputs hold despite some.
+    pub fn edits(&mut self, inputs: &Inputs) -> Option<Digest> {
+        self.compare(inputs).ok()?;
+        let edited = inputs.0.iter().flat_map(|it| &self.parts[it]).flat_map(|it| &it.edited);
+        let edited = Vec::from_iter(edited);
+        (!edited.is_empty()).then(|| Digest::of(format!("{edited:?}").as_bytes()))
+    }
+
+    fn compare(&mut self, inputs: &Inputs) -> Result<(), ChangedInput> {
+        inputs.0.iter().try_for_each(|part| {
+            let compared = self.parts.entry(*part).or_insert_with(|| compare(&self.store, *part));
+            compared.as_ref().map(drop).map_err(Clone::clone)
         })
+    }
+
+    fn first_concerned(
+        &mut self,
+        inputs: &Inputs,
+    ) -> Result<Option<(u32, ChangedInput)>, ChangedInput> {
+        self.compare(inputs)?;
+        let [first, own] = inputs.0.map(|it| self.parts[&it].as_ref().map_err(Clone::clone));
+        let (first, own, mut steps) = (first?, own?, Vec::new());
+        for (file, content) in first.edited.iter().chain(&own.edited) {
+            let remains = |fingerprint| self.outlines.has(file, *content, fingerprint);
+            match first_concerned([&first.code, &own.code], file, remains) {
+                Some(0) => return Err(ChangedInput::Content(file.clone())),
+                step => steps.extend(step.map(|it| (it, ChangedInput::Content(file.clone())))),
+            }
+        }
+        Ok(steps.into_iter().min())
     }
 }
 
-fn first_change(seen: &Observations, store: &Store) -> Option<ChangedInput> {
-    let (path, seen) =
-        seen.iter().map(|(path, seen)| (Path::new(path), seen)).find(|(path, seen)| {
-            !is_python_cache(path) && !seen.holds(path, store) && !has_only_new_cache(path, seen)
-        })?;
+fn compare(store: &Store, part: Digest) -> Result<Compared, ChangedInput> {
+    let Observed { seen, facts } = read_observed(store, part).ok_or(ChangedInput::Unknown)?;
+    let mut edited = BTreeMap::new();
+    for (path, seen) in seen.iter().map(|(path, seen)| (Path::new(path), seen)) {
+        if !is_python_cache(path) && !seen.holds(path, store) && !has_only_new_cache(path, seen) {
+            let is_edit = is_source(path) && seen.holds_but_for_content(path);
+            let content = is_edit.then(|| store.digest(path)).flatten();
+            edited.insert(path.into(), content.ok_or_else(|| change_at(path, seen))?);
+        }
+    }
+    check_left_files(store, &facts)?;
+    Ok(Compared { edited, code: UsedCode::of(&facts) })
+}
+
+fn check_left_files(store: &Store, facts: &Facts) -> Result<(), ChangedInput> {
+    for fact in facts {
+        // Releases up to 0.3.0 have not noted the content.
+        if let Fact::Wrote(file) | Fact::Left(file, _) = fact {
+            let now = file.is_file().then(|| store.digest(file)).flatten();
+            if !facts.contains(&Fact::Left(file.clone(), now)) {
+                return Err(ChangedInput::Output(file.clone()));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn change_at(path: &Path, seen: &Observation) -> ChangedInput {
     let change = match seen {
         _ if [seen, &Observation::of(path)].contains(&&Observation::DENIED) => {
             ChangedInput::Permissions
@@ -154,7 +233,7 @@ fn first_change(seen: &Observations, store: &Store) -> Option<ChangedInput> {
         Observation::Entry { content: Some(_), .. } if path.is_dir() => ChangedInput::Entries,
         _ => ChangedInput::Content,
     };
-    Some(change(path.into()))
+    change(path.into())
 }
 
 /// Returns true for a listed directory to which Python has added its cache.

@@ -8,4 +8,5 @@ pub(crate) mod key;
 pub(crate) mod maker;
 mod manifest;
 pub(crate) mod memo;
+pub(crate) mod outlines;
 pub(crate) mod variables;

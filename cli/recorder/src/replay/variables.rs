@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::inputs::Inputs;
 use crate::formats::objects::read_observed;
+use crate::model::code::UsedCode;
 use crate::model::fact::{Fact, Facts};
 use crate::model::listing::FILE;
 use crate::model::observation::Observation;
@@ -104,16 +105,31 @@ impl ChangedVariables {
                 && !OF_RUNTIMES.split(' ').any(|pattern| matches(pattern, name))
                 && !observed.facts.contains(&Fact::Variable(name.clone()))
         };
+        let code = UsedCode::of(&observed.facts);
         !reads_any(&observed.facts)
             && self.names.iter().all(is_unread)
-            && !observed.seen.iter().any(|(path, seen)| self.are_named_in(path.as_ref(), seen))
+            && !observed
+                .seen
+                .iter()
+                .any(|(path, seen)| self.are_named_in(path.as_ref(), seen, &code))
     }
 
-    fn are_named_in(&mut self, file: &Path, seen: &Observation) -> bool {
+    fn are_named_in(&mut self, file: &Path, seen: &Observation, code: &UsedCode) -> bool {
         let Observation::Entry { found, content: Some(content), .. } = seen else { return false };
         let is_python = source_of(file).is_some() || file.extension().is_some_and(|it| it == "py");
         if found.kind != FILE || is_python && is_installed(file) {
             return false;
+        }
+        // All tests import such a module. The probe sees its reads. Its source stands for its compiled form.
+        let source = source_of(file).unwrap_or_else(|| file.into());
+        if code.has(&source) {
+            let has = |bytes: &[u8], word: &[u8]| memchr::memmem::find(bytes, word).is_some();
+            let bytes = files::read(&source, SEARCHED_BYTES_MAX);
+            if bytes.is_ok_and(|it| {
+                !has(&it, b"ctypes") && Digest::of(&it) == *content || source != file
+            }) {
+                return false;
+            }
         }
         if self.searched.len() >= SEARCHED_MAX {
             self.searched.clear();

@@ -20,7 +20,7 @@ use mesh_store::times::StatTime;
 use serde::{Deserialize, Serialize};
 
 use super::results::Team;
-use crate::formats::marks::{decode_usage, encode_fact, encode_usage};
+use crate::formats::marks::{decode_fact, decode_usage, encode_fact, encode_usage};
 use crate::model::change::{Change, Changes};
 use crate::model::fact::{Evidence, Fact, HostDependency};
 use crate::model::listing::{DIRECTORY, Names, digest_of, entries_of};
@@ -167,6 +167,8 @@ struct FileFacts {
     /// Sources of the compiled Python modules that were read.
     modules: BTreeSet<PathBuf>,
     has_times: bool,
+    /// The uses of [code](crate::model::code) decide whether an edit of a source matters.
+    is_followed: bool,
 }
 
 /// This member's side of an export or an import.
@@ -193,6 +195,9 @@ impl Context<'_> {
         let all = &observed.seen;
         let mut part = Part { ignores_caches: self.is_test, ..Part::default() };
         let facts = self.read_facts(observed, &mut part);
+        if observed.facts.iter().any(|it| self.is_private(it)) {
+            return Err(Unshareable::PrivateFile);
+        }
         let modes = BTreeSet::from_iter(changes.values().filter_map(Change::own_mode));
         let names = BTreeSet::from_iter(all.keys().filter_map(|path| Path::new(path).file_name()));
         for (path, seen) in all.iter().map(|(path, seen)| (Path::new(path), seen)) {
@@ -239,6 +244,12 @@ impl Context<'_> {
         Ok(part)
     }
 
+    /// Returns true for a fact about the content of a file that other members may not see.
+    fn is_private(&self, fact: &Fact) -> bool {
+        matches!(fact, Fact::Code(file, _) | Fact::Left(file, Some(_))
+            if file.exists() && self.team.sharing.check_content(file).is_err())
+    }
+
     /// Adds the host dependencies and the searches among the facts to a part, and returns the others.
     fn read_facts(&self, observed: &Observed, part: &mut Part) -> FileFacts {
         let all = &observed.seen;
@@ -267,6 +278,11 @@ impl Context<'_> {
                         encode_fact(&fact).into_encoded_bytes(),
                         Seen::Same(Observation::Absent),
                     );
+                }
+                Fact::Code(..) | Fact::Followed | Fact::Inspected(_) | Fact::Left(..) => {
+                    facts.is_followed |= fact == Fact::Followed;
+                    let mark = self.places.encode(&encode_fact(&fact));
+                    part.seen.insert(mark, Seen::Same(Observation::Absent));
                 }
                 Fact::Ran(_)
                 | Fact::Probed
@@ -380,7 +396,8 @@ impl Context<'_> {
                 part.depend_on(dependency, Evidence::InFile(self.shown(path)));
             }
         }
-        if is_searched && !seen.holds(path, store) {
+        let may_be_edited = facts.is_followed && system::is_source(path);
+        if is_searched && !may_be_edited && !seen.holds(path, store) {
             return Err(Unshareable::ChangedSince(self.shown(path)));
         }
         let has_length = is_file && access == Access::Metadata && content.is_none();
@@ -419,6 +436,11 @@ impl Context<'_> {
         let paths = paths.ok_or(Unshareable::MissingInputPlace)?;
         let names = BTreeSet::from_iter(paths.iter().filter_map(|path| path.file_name()));
         let mut own = Observations::new();
+        let facts = Vec::from_iter(paths.iter().filter_map(|it| decode_fact(it.as_ref())));
+        if facts.iter().any(|it| self.is_private(it)) {
+            return Err(Unshareable::PrivateFile.into());
+        }
+        let is_followed = self.is_test && facts.contains(&Fact::Followed);
         for (name, directory) in &part.programs {
             let (tried, found) = self.search(name);
             if found.map(OsString::from) != self.places.decode(directory) {
@@ -437,7 +459,7 @@ impl Context<'_> {
         let mut all = Vec::from_iter(paths.iter().zip(part.seen.values()));
         all.sort_by_key(|(path, _)| system::owns(path) || is_package(path));
         for (path, seen) in all {
-            let here = self.compare(path, seen, part.ignores_caches, &names);
+            let here = self.compare(path, seen, (part.ignores_caches, is_followed), &names);
             own.insert(path.into(), here.map_err(|how| differs(path, how))?);
         }
         Ok(own)
@@ -448,7 +470,7 @@ impl Context<'_> {
         &self,
         path: &Path,
         seen: &Seen,
-        ignores_caches: bool,
+        (ignores_caches, is_followed): (bool, bool),
         names: &BTreeSet<&OsStr>,
     ) -> Result<Observation, Difference> {
         let mut here = Observation::of(path);
@@ -474,6 +496,11 @@ impl Context<'_> {
                 if let Some((form, digest)) = entry.content {
                     // Otherwise a member could learn whether it has guessed the content.
                     self.team.sharing.check_content(path).map_err(|_| Difference::Private)?;
+                    // The caller finds out whether an edit matters. Its status says nothing about that content.
+                    if is_followed && form == Form::Whole && system::is_source(path) {
+                        *content = Some(digest);
+                        return Ok(here);
+                    }
                     *content = match found.kind {
                         DIRECTORY => Some(
                             listing_like(path, digest, ignores_caches)

@@ -18,8 +18,9 @@ use crate::model::command::RecordedCommand;
 use crate::model::fact::{Evidence, HostDependency};
 use crate::model::places::Places;
 use crate::model::text::printable;
-use crate::model::unshared::{Refusal, Unshareable, Unshared};
-use crate::replay::inputs::Inputs;
+use crate::model::unshared::{Difference, Refusal, Unshareable, Unshared};
+use crate::replay::inputs::{ChangedInput, InputChecker, Inputs};
+use crate::replay::outlines::Outlines;
 
 const VERDICTS: Format =
     Format { magic: *b"\x89MVERDS\x01", bytes_max: limits::SHARED_RESULT_BYTES };
@@ -77,6 +78,7 @@ pub struct TeamVerdicts<'t> {
     snapshots: Vec<(String, Snapshot)>,
     /// Own observations for the parts that were compared, by the positions of snapshot and part.
     compared: BTreeMap<(usize, u32), Result<Digest, Refusal>>,
+    checker: InputChecker,
 }
 
 impl std::fmt::Debug for TeamVerdicts<'_> {
@@ -112,6 +114,7 @@ impl Team {
             places,
             snapshots: snapshots.collect(),
             compared: BTreeMap::new(),
+            checker: InputChecker::new(self.store.clone()),
         })
     }
 
@@ -159,6 +162,12 @@ impl Team {
 }
 
 impl TeamVerdicts<'_> {
+    /// Also accepts verdicts for sources that differ in code which the tests have not used.
+    #[must_use]
+    pub fn with_outlines(self, outlines: Outlines) -> Self {
+        Self { checker: InputChecker::with_outlines(self.team.store.clone(), outlines), ..self }
+    }
+
     /// Returns a verdict of a test that holds here, or else the refusal of the one that comes closest.
     pub fn find(&mut self, name: &str, source: &str) -> Option<Result<TeamVerdict, Unshared>> {
         let (id, mut closest) = (id_of(&self.places, name, source), None::<(Refusal, usize)>);
@@ -210,6 +219,13 @@ impl TeamVerdicts<'_> {
             }
             let inputs =
                 Inputs::of_parts([import(positions[0], first)?, import(positions[1], own)?]);
+            match self.checker.changed(&inputs) {
+                Some(ChangedInput::Content(file) | ChangedInput::Output(file)) => {
+                    return Err(Refusal::Differs(context.shown(&file), Difference::Content));
+                }
+                Some(change) => return Err(Unshareable::of_error(change).into()),
+                None => {}
+            }
             Ok(TeamVerdict { member: member.clone(), is_skipped: *is_skipped, time: *time, inputs })
         };
         Some(check())

@@ -48,7 +48,9 @@ impl Run<'_> {
                 .then_some(Reason::BesideFailure)
         };
         let lacks_part = |test: &Test| {
-            let is_lost = merges && !record.runs.get(&test.name)?.has_part(self.store);
+            let last = record.runs.get(&test.name)?;
+            let is_lost = merges && !last.has_part(self.store)
+                || last.remarks.is_some_and(|it| !self.store.contains(it.digest()));
             is_lost.then(|| Reason::Doubt("its part of the reports is not known".to_owned()))
         };
         let mut reason = |at: &usize| match options.no_memo || options.repeat.is_some() {
@@ -61,9 +63,15 @@ impl Run<'_> {
         };
         let (mut known, mut due, mut reasons) =
             (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        // A test that has changed may leave another state to those after it in its file.
+        let mut changes = BTreeMap::new();
         for unit in shards::units(tests, positions) {
-            match unit.iter().find_map(&mut reason) {
+            let file = tests[unit[0]].file.as_ref();
+            match unit.iter().find_map(&mut reason).or_else(|| changes.get(file?).cloned()) {
                 Some(reason) => {
+                    if let (Some(file), Reason::Changed(_)) = (file, &reason) {
+                        changes.insert(file, reason.clone());
+                    }
                     due.extend(unit);
                     reasons
                         .entry(reason)
@@ -106,6 +114,8 @@ impl Run<'_> {
             run.suite.kind.runs_several().then(|| shards::start_of(tests, record.listing_time));
         run.shards =
             Shards::new(tests, &due, start, |test| Some(record.runs.get(&test.name)?.time));
+        let has_passed = |at: &usize| record.runs[&tests[*at].name].verdict == Verdict::Passed;
+        run.reused = known.iter().copied().filter(has_passed).collect();
         known.into_iter().try_for_each(|at| self.conclude(suite, at))
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use mesh_protocol::limits;
-use mesh_recorder::{InputChecker, Inputs, Use};
+use mesh_recorder::{ChangedInput, InputChecker, Inputs, Use};
 use mesh_store::{BuildError, Store};
 
 use super::kind::{Test, Verdict};
@@ -17,6 +17,16 @@ use super::rerun::Rerun;
 const VERDICTS_MAX: usize = 50_000;
 
 impl LastRun {
+    /// Returns the first of its inputs that has changed, if they are known.
+    pub(super) fn change(&self, checker: &mut InputChecker) -> Option<ChangedInput> {
+        checker.changed_until(self.inputs.as_ref().ok()?, self.step.unwrap_or(u32::MAX))
+    }
+
+    /// Returns true if its inputs are known, and have not changed.
+    pub(super) fn holds(&self, checker: &mut InputChecker) -> bool {
+        self.inputs.is_ok() && self.change(checker).is_none()
+    }
+
     /// Returns the inputs with which a test need not run again.
     pub(super) fn reusable(&self) -> Option<&Inputs> {
         self.inputs.as_ref().ok().filter(|_| self.verdict != Verdict::Failed)
@@ -34,15 +44,18 @@ impl Record {
             self.set_tests(state.tests);
             (self.listing, self.listing_time, self.one_piece) =
                 (state.listing, state.listing_time, state.one_piece);
-            self.is_mergeable = state.is_mergeable;
+            (self.is_mergeable, self.remarks) = (state.is_mergeable, state.remarks);
+        }
+        let edits = checker.edits(&self.listing?);
+        if std::mem::replace(&mut self.edits, edits) != edits {
+            self.doubt_reasons();
         }
         self.listing
     }
 
     /// Returns to earlier verdicts that hold, for the tests at these positions whose last ones do not.
     pub(super) fn recall_verdicts(&mut self, positions: &[usize], checker: &mut InputChecker) {
-        let mut holds =
-            |run: &LastRun| run.inputs.as_ref().is_ok_and(|it| checker.changed(it).is_none());
+        let mut holds = |run: &LastRun| run.holds(checker);
         let tests = positions.iter().map(|at| &self.tests[*at]);
         let due = tests.filter(|test| !self.runs.get(&test.name).is_some_and(&mut holds));
         let mut due = BTreeSet::from_iter(due.map(identity));
@@ -58,8 +71,8 @@ impl Record {
     }
 
     /// Keeps what this call has replaced of the record `before`.
-    pub(super) fn keep_earlier(&mut self, before: Self, store: &Store) {
-        let (mut checker, mut counts) = (InputChecker::new(store.clone()), BTreeMap::new());
+    pub(super) fn keep_earlier(&mut self, before: Self, checker: &mut InputChecker) {
+        let mut counts = BTreeMap::new();
         let (mut listings, mut total) = (0, 0);
         let mut states = std::mem::take(&mut self.earlier);
         states.insert(0, before);
@@ -71,7 +84,7 @@ impl Record {
                 // A test that has failed with these inputs, or was flaky, must not pass again without a run.
                 let is_refuted = self.ran.contains(name)
                     && last.is_some_and(|last| last.reusable().is_none())
-                    && checker.changed(inputs).is_none();
+                    && run.holds(checker);
                 let is_kept = !is_refuted && last.and_then(LastRun::reusable) != Some(inputs);
                 let count = counts.entry(name.clone()).or_insert(1);
                 *count += usize::from(is_kept);

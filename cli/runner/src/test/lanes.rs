@@ -68,9 +68,9 @@ impl Run<'_> {
     pub(super) fn on_end_of_lanes(&mut self, finished: Finished<Shard>) -> Result<(), TestError> {
         let Finished { task, end, time, member, .. } = finished;
         let (Shard { suite, lanes, .. }, mut end) = (task.tag, end?);
-        let output = if end.code == SUCCESS { output_of(&mut end)? } else { String::new() };
-        let kind = self.suites[suite].suite.kind.lanes();
-        let outputs = kind.map(|it| it.outputs(&output)).unwrap_or_default();
+        let kind = &*self.suites[suite].suite.kind;
+        let output = if end.code == SUCCESS { output_of(&mut end, kind)? } else { String::new() };
+        let outputs = kind.lanes().map(|it| it.outputs(&output)).unwrap_or_default();
         for (number, lane) in lanes.into_iter().enumerate() {
             self.seats.leave(lane.seat.number);
             match outputs.get(&number) {

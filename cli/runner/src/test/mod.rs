@@ -16,9 +16,11 @@ mod history;
 mod kind;
 mod lanes;
 mod options;
+mod output;
 mod piece;
 mod record;
 mod released;
+mod remarks;
 mod reports;
 mod rerun;
 mod seats;
@@ -30,13 +32,13 @@ mod traces;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
-use std::io::{Read, Seek, Write};
+use std::io::{Seek, Write};
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 pub use mesh_events::{DueReason as Reason, TestResult};
 use mesh_events::{Event, Events};
-use mesh_recorder::{BuildError, ErrorKind, InputChecker, RecordedEnd, Uncacheable};
+use mesh_recorder::{BuildError, ErrorKind, InputChecker, Outlines, RecordedEnd, Uncacheable};
 use mesh_store::Store;
 
 use self::blame::ShardEnd;
@@ -45,9 +47,11 @@ pub use self::history::forget;
 pub use self::kind::{SKIPPED, Verdict};
 use self::kind::{SUCCESS, Suite, Test};
 pub use self::options::TestOptions;
+use self::output::{OUTPUT_BYTES_MAX, listing_of, output_of, shortened};
 use self::piece::Piece;
 use self::record::{LastRun, Record};
 pub use self::released::{TestEvent, TestObserver, run};
+use self::remarks::Warnings;
 use self::reports::PartWriter;
 use self::rerun::Rerun;
 use self::seats::Seats;
@@ -55,9 +59,6 @@ use self::shards::Shards;
 use self::starting::{Shard, Waiting, Way};
 use self::traces::WithheldVariables;
 use crate::{Finished, Need, Runner, SessionOptions, Stage};
-
-/// Maximum size of the output of one test that is kept. The middle of a longer one is left out.
-const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 
 /// Prints the events of tests, after the session's receiver has had them. It may end the run, and then gets no more.
 pub type TestPrinter<'a> = &'a mut dyn FnMut(Event) -> ControlFlow<()>;
@@ -80,6 +81,9 @@ struct SuiteRun {
     withheld: WithheldVariables,
     /// Tests that run again although nothing has changed, and for which watching would only take time.
     unwatched: BTreeSet<usize>,
+    /// Tests that have passed before, and do not run in this call.
+    reused: BTreeSet<usize>,
+    warnings: Warnings,
 }
 
 /// Runs of one test in this call.
@@ -95,6 +99,7 @@ struct Run<'a> {
     options: &'a TestOptions,
     store: &'a Store,
     suites: Vec<SuiteRun>,
+    outlines: Outlines,
     pool: Runner<Shard>,
     /// Number of commands that can run on this machine.
     jobs: usize,
@@ -141,9 +146,12 @@ pub async fn execute(
             attempts,
             withheld,
             unwatched: BTreeSet::new(),
+            reused: BTreeSet::new(),
+            warnings: Warnings::default(),
         })
     });
-    let suites = suites.collect::<Result<_, BuildError>>()?;
+    let suites = suites.collect::<Result<Vec<_>, BuildError>>()?;
+    let outlines = suites.iter().find_map(|run| run.suite.outlines()).unwrap_or_default();
     let jobs = places.policy.jobs;
     let events = Emitter(places.events.clone(), printer);
     let pool = Runner::open(store, places).await?;
@@ -151,6 +159,7 @@ pub async fn execute(
         options,
         store,
         suites,
+        outlines,
         pool,
         jobs,
         seats: Seats::default(),
@@ -167,6 +176,10 @@ pub async fn execute(
 }
 
 impl Run<'_> {
+    fn checker(&self) -> InputChecker {
+        InputChecker::with_outlines(self.store.clone(), self.outlines.clone())
+    }
+
     async fn all(&mut self, stage: &mut Stage) -> Result<(), TestError> {
         self.list().await?;
         if self.pool.is_halted() {
@@ -189,7 +202,7 @@ impl Run<'_> {
             self.events.emit(Event::NoTestSelected)?;
             self.code = self.suites.first().map_or(SUCCESS, |it| it.suite.kind.empty_code());
         }
-        let mut checker = InputChecker::new(self.store.clone());
+        let mut checker = self.checker();
         if !self.options.no_memo
             && self.options.repeat.is_none()
             && !matches!(stage, Stage::Resume(..))
@@ -208,7 +221,10 @@ impl Run<'_> {
                     return Err(BuildError::new(ErrorKind::Data, text).hint(hint).into());
                 }
                 Some(reason) => self.queue_piece(suite, positions, &reason)?,
-                None => self.queue(suite, positions, &mut checker, stage)?,
+                None => {
+                    self.remark(suite, "the collection", self.suites[suite].record.remarks)?;
+                    self.queue(suite, positions, &mut checker, stage)?;
+                }
             }
         }
         (0..self.suites.len()).for_each(|suite| self.start_piece(suite));
@@ -222,18 +238,25 @@ impl Run<'_> {
         }
         self.run_shards(true).await?;
         for suite in 0..self.suites.len() {
+            self.show_warnings(suite)?;
             self.merge_reports(suite).await?;
         }
         self.note_traces()?;
+        for (suite, command) in kind::left_out(self.options)? {
+            let text = format!("its tests are left out; to run them: {command}");
+            self.events.emit(Event::SuiteNote { suite: suite.to_owned(), text })?;
+        }
         self.events.emit(Event::TestsEnded)
     }
 
     /// Lists the tests of the suites whose lists may have changed.
     async fn list(&mut self) -> Result<(), TestError> {
-        let mut checker = InputChecker::new(self.store.clone());
+        let mut checker = self.checker();
         for (at, SuiteRun { suite, record, withheld, .. }) in self.suites.iter_mut().enumerate() {
             let known =
                 (!self.options.no_memo).then(|| record.recall_listing(&mut checker)).flatten();
+            let known =
+                known.filter(|_| record.remarks.is_none_or(|it| self.store.contains(it.digest())));
             match known.filter(|inputs| !withheld.are_missed(self.store, inputs)) {
                 Some(inputs) => self.pool.expect(|| inputs.footprint(self.store)),
                 None => self.pool.submit(
@@ -254,7 +277,8 @@ impl Run<'_> {
                 );
                 continue;
             }
-            let output = output_of(&mut end)?;
+            let output = listing_of(&mut end, &*run.suite.kind)?;
+            run.record.remarks = run.suite.kind.remarks(&output).put(self.store)?;
             run.record.one_piece = run.suite.kind.reason_for_one_piece(&output);
             run.record.is_mergeable = run.suite.kind.is_mergeable(&output);
             let mut tests = match (end.code, run.suite.kind.without_list()) {
@@ -354,7 +378,7 @@ impl Run<'_> {
             end.sections.retain(|_| !task.tag.has_withheld);
             return self.on_end_of_piece(suite, piece, end, time, member);
         }
-        let output = output_of(&mut end)?;
+        let output = output_of(&mut end, &*run.suite.kind)?;
         self.on_end_of_shard(task.tag, (&end, &output), time, member.as_ref())
     }
 
@@ -381,6 +405,17 @@ impl Run<'_> {
                 return Ok(());
             }
         }
+        // A test may rely on one before it in its file, which a plain run would not leave out.
+        let failed = blame.ended.iter().filter(|(_, case)| case.verdict == Some(Verdict::Failed));
+        let prelude = run.reused_before(failed.map(|(at, _)| *at));
+        if shard.prelude.is_empty() && !prelude.is_empty() {
+            let tests = &run.record.tests;
+            let files = BTreeSet::from_iter(prelude.iter().map(|at| &tests[*at].file));
+            let again = blame.ended.extract_if(.., |(at, _)| files.contains(&tests[*at].file));
+            let again = Vec::from_iter(BTreeSet::from_iter(again.map(|(at, _)| at)));
+            self.enqueue(Shard { prelude, ..Shard::new(suite, again) }, Way::Here);
+        }
+        let run = &self.suites[suite];
         // A test may have missed something in the sandbox that this machine has.
         let doubted = blame.ended.extract_if(.., |(at, case)| {
             member.is_some() && case.verdict == Some(Verdict::Skipped) && run.might_run_here(*at)
@@ -406,6 +441,7 @@ impl Run<'_> {
                 Some(inputs) => inputs.clone().map_err(Rerun::Uncacheable),
                 None => Err(Rerun::without_section(end)),
             };
+            let step = same.map_or(case.step, |it| it.step);
             let has_lasting_reason = same.is_some_and(|it| it.has_lasting_reason)
                 || inputs.as_ref().is_err_and(Rerun::is_lasting);
             let verdict = case.verdict.unwrap_or(Verdict::Failed);
@@ -419,6 +455,8 @@ impl Run<'_> {
                 output,
                 member: member.cloned(),
                 part,
+                step,
+                remarks: case.remarks.put(self.store)?,
                 inputs,
                 has_lasting_reason,
                 session: Default::default(),
@@ -445,8 +483,9 @@ impl Run<'_> {
 
     /// Reports a test that does not run again.
     fn conclude(&mut self, suite: usize, at: usize) -> Result<(), TestError> {
+        let name = self.suites[suite].record.tests[at].name.clone();
+        self.remark(suite, &name, self.suites[suite].record.runs[&name].remarks)?;
         let run = &mut self.suites[suite];
-        let name = run.record.tests[at].name.clone();
         let last = &run.record.runs[&name];
         let Attempts { runs, failures, output } = run.attempts.remove(&at).unwrap_or_default();
         let verdict = match last.verdict {
@@ -475,6 +514,14 @@ impl Run<'_> {
 impl SuiteRun {
     fn tests(&self, positions: &[usize]) -> Vec<&Test> {
         positions.iter().map(|at| &self.record.tests[*at]).collect()
+    }
+
+    /// Returns the reused tests that precede these in their files.
+    fn reused_before(&self, positions: impl Iterator<Item = usize>) -> Vec<usize> {
+        let file_of = |at: usize| self.record.tests[at].file.as_ref();
+        let last = BTreeMap::from_iter(positions.filter_map(|at| Some((file_of(at)?, at))));
+        let precedes = |at: &usize| file_of(*at).and_then(|it| last.get(it)) > Some(at);
+        self.reused.iter().copied().filter(precedes).collect()
     }
 
     fn set_limit(&mut self) {
@@ -534,25 +581,4 @@ fn end_without_start(error: BuildError) -> Result<RecordedEnd, BuildError> {
     written.map_err(BuildError::io("a temporary file"))?;
     let uncacheable = Some(Uncacheable::NotStarted);
     Ok(RecordedEnd { code, output: Some(output), uncacheable, ..RecordedEnd::default() })
-}
-
-fn output_of(end: &mut RecordedEnd) -> Result<String, BuildError> {
-    let mut bytes = Vec::new();
-    if let Some([output, _]) = &mut end.output {
-        output.read_to_end(&mut bytes).map_err(BuildError::io("a temporary file"))?;
-    }
-    // A list of tests is the content of a file, as an editor has saved it.
-    let text = mesh_protocol::typed::text::unmarked(&bytes);
-    Ok(String::from_utf8_lossy(text.as_deref().unwrap_or(&bytes)).into_owned())
-}
-
-fn shortened(mut output: String) -> String {
-    if output.len() > OUTPUT_BYTES_MAX {
-        let half = OUTPUT_BYTES_MAX / 2;
-        let middle =
-            output.floor_char_boundary(half)..output.ceil_char_boundary(output.len() - half);
-        let note = format!("\nmesh: {} bytes left out\n", middle.len());
-        output.replace_range(middle, &note);
-    }
-    output
 }

@@ -77,7 +77,8 @@ impl Run<'_> {
         time: Duration,
         member: Option<String>,
     ) -> Result<(), TestError> {
-        let (options, run, output) = (self.options, &mut self.suites[suite], output_of(&mut end)?);
+        let (options, run) = (self.options, &mut self.suites[suite]);
+        let output = output_of(&mut end, &*run.suite.kind)?;
         let code = (end.signal.is_none() && !end.is_timed_out).then_some(end.code);
         let tests = run.tests(&piece.positions);
         let transcript = run.suite.kind.transcript(&tests, &output, code);
@@ -136,6 +137,8 @@ impl Run<'_> {
                 output: output.clone(),
                 member: member.clone(),
                 part: None,
+                step: None,
+                remarks: None,
                 has_lasting_reason: false,
                 session: Default::default(),
                 inputs: inputs.clone(),

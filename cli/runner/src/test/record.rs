@@ -44,6 +44,10 @@ pub(super) struct Record {
     /// Inputs and duration of the command that listed them.
     pub(super) listing: Option<Inputs>,
     pub(super) listing_time: Duration,
+    /// Its [remarks](super::remarks).
+    pub(super) remarks: Option<ValueName>,
+    /// Digest of the sources that were edited since, without an effect on the list.
+    pub(super) edits: Option<Digest>,
     /// Reason why one command has to run all tests, whatever is known about them.
     pub(super) one_piece: Option<String>,
     /// That reason is a report which can also be [merged](super::reports).
@@ -82,6 +86,12 @@ pub(super) struct LastRun {
     /// Contribution of its process to the [reports](super::reports) of the runner.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) part: Option<ValueName>,
+    /// Its [remarks](super::remarks).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) remarks: Option<ValueName>,
+    /// Its step in its process. Code that only later steps have entered does not concern it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) step: Option<u32>,
     /// Inputs with which the verdict holds, or the reason why the test has to run again.
     pub(super) inputs: Result<Inputs, Rerun>,
     /// That reason [lasts](Rerun::is_lasting). Its stored text does not tell.
@@ -148,17 +158,24 @@ impl Record {
         keys.into_iter().filter_map(|key| Some(Self { key: Some(key), ..read(store, key)? }))
     }
 
-    /// Replaces the list of tests, and forgets those that no longer exist, or need other files.
+    /// Replaces the list of tests. Of one that needs other files, only the duration remains of use.
     pub(super) fn set_tests(&mut self, mut tests: Vec<Test>) {
         let mut names = BTreeSet::new();
         tests.retain(|test| names.insert(test.name.clone()));
         let old = BTreeSet::from_iter(self.tests.iter().map(|test| (&test.name, &test.file)));
         let same = tests.iter().filter(|test| old.contains(&(&test.name, &test.file)));
         let same = BTreeSet::from_iter(same.map(|test| &test.name));
-        self.runs.retain(|name, _| same.contains(name));
-        // The tests may have changed.
-        self.runs.values_mut().for_each(|run| run.has_lasting_reason = false);
+        self.runs.retain(|name, _| names.contains(name));
+        for (_, run) in self.runs.iter_mut().filter(|(name, _)| !same.contains(name)) {
+            run.inputs = Err(Rerun::OtherFiles);
+        }
+        self.doubt_reasons();
         self.tests = tests;
+    }
+
+    /// Has all tests watched again, because they may have changed.
+    pub(super) fn doubt_reasons(&mut self) {
+        self.runs.values_mut().for_each(|run| run.has_lasting_reason = false);
     }
 
     /// Returns the reason why a test has to run, if there is one.
@@ -177,10 +194,10 @@ impl Record {
             None => Some(Reason::New),
             Some(run) if run.verdict == Verdict::Failed && !keeps_failures => Some(Reason::Failed),
             Some(LastRun { inputs: Err(reason), .. }) => Some(Reason::Doubt(reason.to_string())),
-            Some(LastRun { inputs: Ok(inputs), session, .. }) => {
+            Some(run @ LastRun { session, .. }) => {
                 let other = session.iter().find(|(name, it)| self.session.get(name) != it.as_ref());
                 let variable = other.map(|(name, _)| format!("the variable {name} has changed"));
-                variable.or_else(|| Some(checker.changed(inputs)?.to_string())).map(Reason::Changed)
+                variable.or_else(|| Some(run.change(checker)?.to_string())).map(Reason::Changed)
             }
         }
     }
@@ -188,7 +205,7 @@ impl Record {
     /// Returns true if watching a test of an unchanged list would only show what its last run has shown.
     pub(super) fn is_watched_in_vain(&self, test: &Test, checker: &mut InputChecker) -> bool {
         self.runs.get(&test.name).is_some_and(|run| match &run.inputs {
-            Ok(inputs) => checker.changed(inputs).is_none(),
+            Ok(_) => run.holds(checker),
             Err(_) => run.has_lasting_reason,
         })
     }
@@ -214,7 +231,12 @@ impl Record {
 
     /// Stores the record at the end of a call, unless that has changed nothing. With `is_shared`, the runs of this call
     /// may be published.
-    pub(super) fn close(&mut self, store: &Store, is_shared: bool) -> Result<(), BuildError> {
+    pub(super) fn close(
+        &mut self,
+        store: &Store,
+        checker: &mut InputChecker,
+        is_shared: bool,
+    ) -> Result<(), BuildError> {
         let Some(before) = self.before.take() else { return Ok(()) };
         let is_listed_anew = (before.listing, &before.tests) != (self.listing, &self.tests);
         if !is_listed_anew && self.ran.is_empty() && self.recalled.is_empty() {
@@ -228,7 +250,7 @@ impl Record {
         }
         let is_general = |run: &LastRun| run.session.values().all(Option::is_none);
         self.shared.retain(|name| self.runs.get(name).is_some_and(is_general));
-        self.keep_earlier(*before, store);
+        self.keep_earlier(*before, checker);
         self.save(store)
     }
 

@@ -98,7 +98,7 @@ impl Run<'_> {
             let finished = self.pool.next(true).await?.filter(|_| !self.pool.is_halted());
             let Some(Finished { end, time, .. }) = finished else { continue };
             let (run, mut end) = (&self.suites[suite], end?);
-            let output = output_of(&mut end)?;
+            let output = output_of(&mut end, &*run.suite.kind)?;
             let has_failure = run.record.runs.values().any(|it| it.verdict == Verdict::Failed);
             let is_stray = end.code != SUCCESS && !has_failure;
             let text = run.suite.kind.summary(&output);

@@ -11,6 +11,9 @@ pub(super) enum Rerun {
     /// Its suite inherits something else than it did.
     #[serde(rename = "the environment or the limits of the process have changed")]
     OtherSurroundings,
+    /// It has another file, or other files are loaded with it.
+    #[serde(rename = "its definition or the files of its suite have changed")]
+    OtherFiles,
     /// `mesh forget` has named one of its inputs.
     #[serde(rename = "its verdict was forgotten")]
     Forgotten,

@@ -7,7 +7,7 @@
 //! gets no more than an equal part of the tests without an estimate, and returns those for which its time is up.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::kind::Test;
@@ -15,12 +15,8 @@ use super::kind::Test;
 /// Minimum duration of a shard, in starts of its program, unless a core would be idle otherwise.
 const STARTS: u32 = 20;
 
-/// Longest start of a program that is assumed, apart from loading a file of tests.
+/// Longest start of a program that is assumed, apart from loading files of tests.
 const START_MAX: Duration = Duration::from_millis(500);
-
-/// Number of files from which further ones do not lower that estimate. Real suites spend a third to a half of their listing
-/// on common packages.
-const FILES_PER_START: usize = 3;
 
 /// Duration above which a shard is not made longer. A failure is shown when its shard ends.
 const LONG: Duration = Duration::from_secs(2);
@@ -88,12 +84,9 @@ pub(super) fn units<'p>(
     positions.chunk_by(|one, next| one < next && tests[one + 1..=*next].iter().all(|it| it.is_tied))
 }
 
-/// Estimates how long a shard takes before its first test. The listing loads all files of tests, and a shard at least one,
-/// and the packages that they have in common.
+/// Estimates how long a shard takes before its first test. Like the listing, it loads all files of tests.
 pub(super) fn start_of(tests: &[Test], listing: Duration) -> Duration {
-    let files = BTreeSet::from_iter(tests.iter().filter_map(|test| test.file.as_ref())).len();
-    let file = listing.checked_div(files.min(FILES_PER_START) as u32);
-    listing.min(START_MAX).max(file.unwrap_or_default())
+    if tests.iter().any(|test| test.file.is_some()) { listing } else { listing.min(START_MAX) }
 }
 
 impl Shards {

@@ -18,6 +18,8 @@ pub(super) struct Shard {
     pub(super) suite: usize,
     /// Their positions in it; none for the listing.
     pub(super) tests: Vec<usize>,
+    /// Reused tests that run with them, only for their effects.
+    pub(super) prelude: Vec<usize>,
     pub(super) seat: Seat,
     /// Its parts, if they run at the same time, each with a seat of its own.
     pub(super) lanes: Vec<Self>,
@@ -124,7 +126,9 @@ impl Run<'_> {
         if let Some(piece) = &run.piece {
             return piece.task(run, shard, self.options);
         }
-        let words = run.suite.kind.run_at(&run.with_needs(&shard.tests), shard.seat);
+        let mut all = [&shard.prelude[..], &shard.tests].concat();
+        all.sort_unstable();
+        let words = run.suite.kind.run_at(&run.with_needs(&all), shard.seat);
         run.task(shard, words, self.options)
     }
 }

@@ -2,7 +2,7 @@
 
 use mesh_events::Event;
 use mesh_recorder::team::{OwnVerdict, Team};
-use mesh_recorder::{InputChecker, RecordedCommand};
+use mesh_recorder::{InputChecker, Outlines, RecordedCommand};
 use mesh_store::{BuildError, Store};
 
 use super::kind::{Test, Verdict};
@@ -21,19 +21,21 @@ impl Run<'_> {
             .iter_mut()
             .for_each(|(suite, positions)| suite.record.recall_verdicts(positions, checker));
         if let Some(team) = self.pool.recorder.team() {
-            for_each(&mut suites, |(suite, positions)| suite.fetch(team, self.store, positions));
+            for_each(&mut suites, |(suite, positions)| {
+                suite.fetch(team, self.store, &self.outlines, positions)
+            });
         }
     }
 
     /// Stores the records, and publishes the suites of which tests have run.
     pub(super) fn keep_verdicts(&mut self) -> Result<(), BuildError> {
         let team = self.pool.recorder.team();
-        let mut new = Vec::new();
+        let (mut new, mut checker) = (Vec::new(), self.checker());
         for run in &mut self.suites {
             let key = team.map(|team| {
                 team.suite_key(&run.suite.listing).map_err(|reason| reason.to_string())
             });
-            run.record.close(self.store, key.as_ref().is_some_and(Result::is_ok))?;
+            run.record.close(self.store, &mut checker, key.as_ref().is_some_and(Result::is_ok))?;
             match key.filter(|_| !run.record.ran.is_empty()) {
                 Some(Ok(_)) => new.push(run.shared()),
                 Some(Err(reason)) => drop(self.events.emit(Event::SuiteUnshared {
@@ -81,20 +83,23 @@ fn source_of(test: &Test) -> &str {
 impl SharedSuite<'_> {
     /// Adopts the verdicts of other members for the tests at these positions that would run, and notes why others
     /// do not apply.
-    fn fetch(&mut self, team: &Team, store: &Store, positions: &[usize]) {
-        let (record, mut checker) = (&mut *self.record, InputChecker::new(store.clone()));
+    fn fetch(&mut self, team: &Team, store: &Store, outlines: &Outlines, positions: &[usize]) {
+        let record = &mut *self.record;
+        let mut checker = InputChecker::with_outlines(store.clone(), outlines.clone());
         // A failure or an uncacheable run on this machine counts more than a pass on another one.
-        let is_open =
-            |at: &&usize| match record.runs.get(&record.tests[**at].name).map(|it| &it.inputs) {
-                Some(Ok(inputs)) => checker.changed(inputs).is_some(),
-                Some(Err(reason)) => *reason == Rerun::OtherSurroundings,
-                None => true,
-            };
+        let is_open = |at: &&usize| match record.runs.get(&record.tests[**at].name) {
+            Some(LastRun { inputs: Err(reason), .. }) => {
+                matches!(reason, Rerun::OtherSurroundings | Rerun::OtherFiles)
+            }
+            Some(run) => !run.holds(&mut checker),
+            None => true,
+        };
         let open = Vec::from_iter(positions.iter().filter(is_open));
         let is_wanted = !open.is_empty() && record.one_piece.is_none();
-        let Some(mut verdicts) = is_wanted.then(|| team.verdicts(self.listing)).flatten() else {
+        let Some(verdicts) = is_wanted.then(|| team.verdicts(self.listing)).flatten() else {
             return;
         };
+        let mut verdicts = verdicts.with_outlines(outlines.clone());
         for test in open.into_iter().map(|at| &record.tests[*at]) {
             match verdicts.find(&test.name, source_of(test)) {
                 Some(Ok(found)) => {
@@ -103,6 +108,8 @@ impl SharedSuite<'_> {
                         time: found.time,
                         output: String::new(),
                         part: None,
+                        step: None,
+                        remarks: None,
                         has_lasting_reason: false,
                         session: Default::default(),
                         member: Some(found.member),
@@ -123,7 +130,12 @@ impl SharedSuite<'_> {
         let runs = Vec::from_iter(tests.filter_map(|test| {
             let run =
                 self.record.runs.get(&test.name).filter(|it| it.verdict != Verdict::Failed)?;
-            Some((test, run, run.inputs.as_ref().copied().map_err(Rerun::to_string)))
+            // A shared verdict has no room for these.
+            let inputs = match run.remarks {
+                Some(_) => Err("it has warnings or output to show".to_owned()),
+                None => run.inputs.as_ref().copied().map_err(Rerun::to_string),
+            };
+            Some((test, run, inputs))
         }));
         let verdicts = runs.iter().map(|(test, run, inputs)| OwnVerdict {
             name: &test.name,

@@ -302,6 +302,12 @@ impl Kind for Ctest {
         followed_by(&followed_by(&start, [&self.time_limit, &self.configuration]), own)
     }
 
+    fn is_progress(&self, line: &str) -> bool {
+        let plain = mesh_node::ansi::strip_ansi(line.as_bytes());
+        let line = String::from_utf8_lossy(&plain);
+        start_in(&line).is_some() || end_in(&line).is_some()
+    }
+
     fn transcript(&self, _: &[&Test], output: &str, code: Option<u8>) -> Transcript {
         let (mut cases, mut numbers) = (Vec::<Case>::new(), BTreeMap::new());
         // Position of the case to which further lines belong.

@@ -53,6 +53,10 @@ impl Kind for Doctests {
         self.0.clone()
     }
 
+    fn is_progress(&self, line: &str) -> bool {
+        super::libtest::is_progress(line)
+    }
+
     fn transcript(&self, tests: &[&Test], output: &str, code: Option<u8>) -> Transcript {
         if is_whole(tests) {
             return Transcript::of_whole(output, code);

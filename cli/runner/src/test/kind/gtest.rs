@@ -138,6 +138,11 @@ impl Kind for Gtest {
         }
     }
 
+    fn is_progress(&self, line: &str) -> bool {
+        let marks = [BEGIN, HELP, "  OK ] ", " FAILED  ] ", " SKIPPED ] ", "====] ", "Sanitizer: "];
+        marks.iter().any(|mark| line.contains(mark))
+    }
+
     fn transcript(&self, tests: &[&Test], output: &str, code: Option<u8>) -> Transcript {
         if is_whole(tests) {
             return Transcript::of_whole(

@@ -39,6 +39,12 @@ impl Libtest {
     }
 }
 
+/// Returns true for a line at which a test or a part of the summary begins. A verdict precedes such a line.
+pub(super) fn is_progress(line: &str) -> bool {
+    line.contains("test ") && line.contains(" ... ")
+        || ["failures:\n", "test result: ", "---- "].iter().any(|it| line.starts_with(it))
+}
+
 impl Kind for Libtest {
     fn list(&self) -> Vec<OsString> {
         followed_by(&self.0, ["--list"])
@@ -69,6 +75,10 @@ impl Kind for Libtest {
             &self.0[..1],
             passed.chain(own).chain(tests.iter().map(|test| test.name.as_str())),
         )
+    }
+
+    fn is_progress(&self, line: &str) -> bool {
+        is_progress(line)
     }
 
     fn transcript(&self, tests: &[&Test], output: &str, code: Option<u8>) -> Transcript {

@@ -6,6 +6,7 @@ mod doctests;
 mod gtest;
 mod libtest;
 mod lines;
+mod others;
 mod pytest;
 
 use std::collections::BTreeMap;
@@ -16,10 +17,12 @@ use std::time::Duration;
 
 pub use mesh_events::Verdict;
 use mesh_protocol::disclosure::Environment;
-use mesh_recorder::{BuildError, ErrorKind, RecordedCommand};
+use mesh_recorder::{BuildError, ErrorKind, Outlines, RecordedCommand};
 use serde::{Deserialize, Serialize};
 
 pub use self::lines::SKIPPED;
+pub(super) use self::pytest::EVENT;
+use super::remarks::Remarks;
 use super::seats::Seat;
 use super::{TestError, TestOptions};
 use crate::SessionOptions;
@@ -71,6 +74,9 @@ pub(super) struct Case {
     pub(super) output: String,
     /// Its section of the trace.
     pub(super) section: usize,
+    /// Its step in that section, if the runner counts them.
+    pub(super) step: Option<u32>,
+    pub(super) remarks: Remarks,
     /// It is no test of the list, but a file that could not be loaded.
     pub(super) is_outside: bool,
     /// Contribution of its process to the [reports](super::reports) of the runner.
@@ -122,6 +128,21 @@ pub(super) trait Kind {
 
     /// Parses the output of a command that runs tests. `code` is its exit status, unless a signal ended it.
     fn transcript(&self, tests: &[&Test], output: &str, code: Option<u8>) -> Transcript;
+
+    /// Returns true for a line without which that transcript could have other verdicts.
+    fn is_progress(&self, _line: &str) -> bool {
+        false
+    }
+
+    /// Returns the remarks in the output of the listing.
+    fn remarks(&self, _listing: &str) -> Remarks {
+        Remarks::default()
+    }
+
+    /// Returns the command for [`Outlines`], if the runner reports the code that tests use.
+    fn outline(&self) -> Option<Vec<OsString>> {
+        None
+    }
 
     /// Returns the reason why one command has to run all tests, such as a report that it writes. `listing` is the
     /// output of the command that lists them.
@@ -213,6 +234,10 @@ pub(super) struct Suite {
 }
 
 impl Suite {
+    pub(super) fn outlines(&self) -> Option<Outlines> {
+        Some(Outlines::of(RecordedCommand { words: self.kind.outline()?, ..self.listing.clone() }))
+    }
+
     fn new(name: &Path, kind: impl Kind + 'static, directory: &Path) -> Self {
         let listing = RecordedCommand::new(kind.list(), directory.to_owned());
         Self { name: name.display().to_string(), kind: Box::new(kind), listing }
@@ -248,6 +273,19 @@ fn selected(options: &TestOptions) -> Result<(Vec<(PathBuf, Named)>, usize), Bui
         all.push((path.clone(), named.map_or_else(|| kind_of(path), |(_, kind)| Ok(*kind))?));
     }
     Ok((all, given.len()))
+}
+
+/// Returns the other runners of the project with their commands, unless the command line has chosen the tests.
+pub(super) fn left_out(
+    options: &TestOptions,
+) -> Result<Vec<(&'static str, &'static str)>, BuildError> {
+    let (suites, given) = selected(options)?;
+    let is_chosen = given < options.paths.len();
+    let mut all = Vec::from_iter(suites.iter().filter(|_| !is_chosen).flat_map(|(path, kind)| {
+        others::runners_in(if given == 0 { Path::new(".") } else { path }, Some(*kind))
+    }));
+    all.dedup();
+    Ok(all)
 }
 
 impl TestOptions {
@@ -389,8 +427,10 @@ fn kind_of(path: &Path) -> Result<Named, BuildError> {
             .filter(|_| program.starts_with(b"\x7fELF"))
     };
     kind.ok_or_else(|| {
-        BuildError::new(ErrorKind::Usage, format!("cannot recognise a test suite in {text}"))
-            .hint(SUITES)
+        let known = others::runners_in(path, None).into_iter();
+        let known = known.map(|(runner, command)| format!("; for {runner}, use `{command}`"));
+        let text = format!("cannot recognise a test suite in {text}{}", String::from_iter(known));
+        BuildError::new(ErrorKind::Usage, text).hint(SUITES)
     })
 }
 
@@ -417,5 +457,5 @@ fn followed_by<T: Into<OsString>>(
 
 /// Returns the output of a runner without the lines that are meant for mesh.
 pub(super) fn for_people(output: &str) -> String {
-    output.split_inclusive('\n').filter(|line| !line.contains(pytest::EVENT)).collect()
+    output.split_inclusive('\n').map(|line| pytest::split(line).0).collect()
 }

@@ -1,9 +1,9 @@
-//! Suites of pytest 7 or newer. `pytest.py` runs it, and reports events.
+//! Suites of pytest 7 or newer. The package `mesh_pytest` runs it, and reports events.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -12,38 +12,37 @@ use serde::Deserialize;
 
 use super::{Case, Kind, Lanes, Seat, Suite, Test, Transcript, Verdict, followed_by, for_people};
 use crate::test::TestOptions;
+use crate::test::remarks::Remarks;
 
-/// The program for `python3 -c`. The probe and `ties.py` get namespaces of their own.
+macro_rules! modules {
+    ($($name:ident)*) => {
+        [$((stringify!($name), include_str!(concat!("../../../mesh_pytest/", stringify!($name), ".py")))),*]
+    };
+}
+
+/// The program for `python3 -c`: the loader of the package, and a call with its sources.
 static DRIVER: LazyLock<String> = LazyLock::new(|| {
-    let parts = [
-        include_str!("pytest_inputs.py"),
-        "exec(r'''",
-        VARIABLE_PROBE,
-        "\nreport_to_recorder()''', {})\n",
-        "if b'MESH_PROJECT_ROOT' in sys.modules['os'].environ._data: exec(r'''",
-        include_str!("ties.py"),
-        "''', {})\n",
-        include_str!("pytest_start.py"),
-        include_str!("pytest_changes.py"),
-        include_str!("pytest_neighbours.py"),
-        include_str!("pytest_reports.py"),
-        include_str!("pytest.py"),
-    ];
-    parts.concat()
+    let mut sources = BTreeMap::from(modules!(
+        boot copies entries events hypothesis inputs inspection listing one_piece outline parts reach session shard
+        start ties whole
+    ));
+    sources.insert("variables", VARIABLE_PROBE);
+    let boot = sources.remove("boot").unwrap_or_default();
+    format!("{boot}boot({})\n", serde_json::json!(sources))
 });
 
 /// Position of the first argument of the driver in its command.
 const MARK_AT: usize = 3;
 
 /// Character before each event.
-pub(super) const EVENT: char = '\x1e';
+pub(in crate::test) const EVENT: char = '\x1e';
 
 /// Exit status of pytest without tests.
 const NO_TESTS: u8 = 5;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum Event {
+pub(super) enum Event {
     Test(Test),
     /// Reason why one process has to run all tests.
     OnePiece(String),
@@ -57,7 +56,13 @@ enum Event {
     Lane(usize),
     /// The tests of another file follow.
     File,
-    /// The tests of this file begin again.
+    /// The process of that file has not ended regularly.
+    Aborted,
+    /// The following tests are this step of their process.
+    Step(u32),
+    /// A warning or the reason for a skip: of the last test, or of the collection.
+    Note(String),
+    /// The tests of this file begin again. Only jobs of releases up to 0.3.0 have it.
     Again,
     Begin(String),
     /// Verdict, seconds and output.
@@ -77,7 +82,8 @@ pub(super) fn is_in(directory: &Path) -> bool {
         .filter_map(|it| it.ok()?.file_name().into_string().ok());
     ["pyproject.toml", "setup.cfg", "tox.ini"].iter().any(names_it)
         || names.any(|name| {
-            matches!(&*name, "pytest.ini" | "conftest.py")
+            matches!(&*name, "pytest.ini" | ".pytest.ini" | "pytest.toml" | "conftest.py")
+                || name.ends_with("_test.py")
                 || name.starts_with("test_") && name.ends_with(".py")
         })
 }
@@ -89,7 +95,25 @@ pub(super) fn suite(arguments: Vec<OsString>, directory: &Path) -> Suite {
     let seed =
         std::env::var("PYTHONHASHSEED").ok().and_then(|it| it.parse::<u32>().ok()).unwrap_or(0);
     suite.listing.environment.insert("PYTHONHASHSEED".into(), seed.to_string().into());
+    if let Some(own) = environment_of(directory) {
+        let path = suite.listing.environment.entry("PATH".into()).or_default();
+        *path = [own.join("bin").as_os_str(), ":".as_ref(), path].into_iter().collect();
+        suite.listing.environment.insert("VIRTUAL_ENV".into(), own.into());
+    }
     suite
+}
+
+/// Returns the virtual environment of the project, if that has pytest, and the user has not chosen another one.
+fn environment_of(directory: &Path) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let first = std::env::split_paths(&path).find(|it| it.join("python3").exists());
+    // Shells activate the base environment of conda by themselves.
+    let is_chosen = first.is_some_and(|it| it.with_file_name("pyvenv.cfg").exists())
+        || std::env::var_os("CONDA_DEFAULT_ENV").is_some_and(|it| it != "base");
+    let root = mesh_recorder::root_of(directory);
+    let above = directory.ancestors().take_while(|it| !is_chosen && it.starts_with(&root));
+    let mut all = above.flat_map(|it| [it.join(".venv"), it.join("venv")]);
+    all.find(|it| ["bin/python3", "bin/pytest"].iter().all(|file| it.join(file).exists()))
 }
 
 /// Paths and arguments of the user.
@@ -124,11 +148,54 @@ impl Kind for Pytest {
         Some(self)
     }
 
+    fn is_progress(&self, line: &str) -> bool {
+        event_in(line).is_some()
+    }
+
+    fn remarks(&self, listing: &str) -> Remarks {
+        let mut remarks = Remarks::default();
+        let mut has_begun = false;
+        for (text, event) in listing.split_inclusive('\n').map(split) {
+            // After the tests, only pytest itself prints.
+            if !has_begun {
+                remarks.printed.push_str(text);
+            }
+            match event {
+                Some(Event::Note(text)) => remarks.warnings.push(text),
+                Some(_) => has_begun = true,
+                None => {}
+            }
+        }
+        remarks
+    }
+
+    fn outline(&self) -> Option<Vec<OsString>> {
+        let mut words = self.run(&[]);
+        words[MARK_AT] = "--outline".into();
+        Some(words)
+    }
+
     fn transcript(&self, _: &[&Test], output: &str, _: Option<u8>) -> Transcript {
-        let (mut cases, mut section) = (Vec::<Case>::new(), 0);
-        for line in output.split_inclusive('\n') {
-            match (event_in(line), cases.last_mut().filter(|case| case.verdict.is_none())) {
-                (Some(Event::File), _) => section += 1,
+        let (mut cases, mut section, mut step) = (Vec::<Case>::new(), 0, None);
+        let mut has_stray_failure = false;
+        for (text, event) in output.split_inclusive('\n').map(split) {
+            let mut open = cases.last_mut().filter(|case| case.verdict.is_none());
+            if let Some(case) = &mut open {
+                case.output.push_str(text);
+            }
+            match (event, open) {
+                (Some(Event::Step(number)), _) => step = Some(number),
+                (Some(Event::Aborted), None) => {
+                    let is_red =
+                        |it: &Case| it.section == section && it.verdict == Some(Verdict::Failed);
+                    has_stray_failure = !cases.iter().any(is_red);
+                }
+                (Some(Event::Note(text)), _) => {
+                    if let Some(case) = cases.last_mut() {
+                        case.remarks.warnings.push(text);
+                    }
+                }
+                (Some(Event::File), _) => (section, step) = (section + 1, None),
                 (Some(Event::Again), _) => cases.retain(|case| case.section < section),
                 (Some(Event::Part(text)), _) => {
                     let part = Arc::<str>::from(text);
@@ -140,18 +207,20 @@ impl Kind for Pytest {
                     cases.push(Case { name, verdict, output, is_outside: true, ..Case::default() });
                 }
                 (Some(Event::Begin(name)), _) => {
-                    cases.push(Case { name, section, ..Case::default() })
+                    cases.push(Case { name, section, step, ..Case::default() })
                 }
                 (Some(Event::End(verdict, seconds, output)), Some(case)) => {
                     (case.verdict, case.time) =
                         (Some(verdict), Duration::try_from_secs_f64(seconds).ok());
                     case.output.push_str(&output);
+                    if verdict != Verdict::Failed {
+                        case.remarks.printed = std::mem::take(&mut case.output);
+                    }
                 }
-                (None, Some(case)) => case.output.push_str(line),
                 _ => {}
             }
         }
-        Transcript { cases, has_stray_failure: false }
+        Transcript { cases, has_stray_failure }
     }
 
     fn reason_for_one_piece(&self, listing: &str) -> Option<String> {
@@ -234,6 +303,13 @@ impl Lanes for Pytest {
     }
 }
 
+/// Returns what a test has printed before the event in a line, and that event.
+pub(super) fn split(line: &str) -> (&str, Option<Event>) {
+    let found = line.rsplit_once(EVENT);
+    let found = found.and_then(|(text, event)| Some((text, serde_json::from_str(event).ok()?)));
+    found.map_or((line, None), |(text, event)| (text, Some(event)))
+}
+
 fn event_in(line: &str) -> Option<Event> {
-    serde_json::from_str(line.rsplit_once(EVENT)?.1).ok()
+    split(line).1
 }

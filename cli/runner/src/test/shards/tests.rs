@@ -1,5 +1,7 @@
 //! Suites on simulated cores. The name of a test is its duration in ms.
 
+use std::collections::BTreeSet;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -87,7 +89,7 @@ fn long_tests_come_first() {
 #[test]
 fn a_large_file_makes_a_long_start() {
     let start = |files| start_of(&suite(&vec![(1, 0); files]), ms(4000)).as_millis();
-    assert_eq!([0, 1, 2, 100].map(start), [500, 4000, 2000, 1333]);
+    assert_eq!([0, 1, 2, 100].map(start), [500, 4000, 4000, 4000]);
 }
 
 proptest! {

@@ -1,4 +1,4 @@
-"""Keeps the inputs of a test of pytest to what it really uses. The driver follows this text in the same program.
+"""Keeps the inputs of a test of pytest to what it really uses.
 
 Python lists each directory in which it looks for a module, and takes the time of each source. The marks of
 cli/recorder/src/formats/marks.rs tell mesh which of these looks matter. Only built-in modules may be imported here.
@@ -25,10 +25,25 @@ WHOLE = ["__getitem__", "__iter__", "__reduce__", "__repr__"]
 look_at, status_of, frame_at = posix.access, posix.stat, sys._getframe
 
 
-def announce(directory: object, names: str = "setup") -> None:
-    """Announces that the next listing of a directory looks only for `setup` or for `modules`."""
+def is_of_installation(file: str) -> bool:
+    """Returns true for a file of Python or of an installed package. Fedora and SUSE have these in lib64."""
+    return "/lib/python" in file or "/lib64/python" in file
+
+
+def announce(directory: object) -> None:
+    """Announces that the next listing of a directory looks only for plugins and for directories of tests."""
     if look_at(str(directory), 0):
-        look_at(f"/.mesh/{names}/{status_of(str(directory)).st_ino}", 0)
+        look_at(f"/.mesh/setup/{status_of(str(directory)).st_ino}", 0)
+
+
+class Loading:
+    """A block in which this thread opens files only for uses that the driver reports itself."""
+
+    def __enter__(self) -> None:
+        look_at("/.mesh/loading", 0)
+
+    def __exit__(self, *_: object) -> None:
+        look_at("/.mesh/loaded", 0)
 
 
 class Names:
@@ -65,18 +80,10 @@ def narrow_inputs() -> None:
 
     def fill_cache(self: object) -> None:
         path = vars(self)["path"]
-        if "/lib/python" in path or "/lib64/python" in path:
+        if is_of_installation(path):
             list_all(self)
         else:
             vars(self)["_path_cache"] = Names(path)
 
     finder._fill_cache = fill_cache
     look_at("/.mesh/reporting", 0)
-
-
-# As with the program `pytest`, the working directory is not searched for modules.
-if sys.path[:1] == [""]:
-    del sys.path[0]
-
-if not sys.argv[1].startswith(("--one-piece=", "--merge=")):
-    narrow_inputs()

@@ -8,9 +8,12 @@ import dis
 import os
 import sys
 from collections.abc import Callable, Iterator
+from functools import partial
 from os import access, fsdecode, fspath  # Tests may replace those of the module.
 from types import CodeType, FrameType
 from typing import Any, Optional
+
+from .outline import is_function
 
 #: Functions whose results differ between members.
 FUNCTIONS = {
@@ -29,12 +32,12 @@ NAMES = {
 }
 
 #: Packages that run tests. Their own questions do not count.
-RUNNERS = ("_pytest", "pytest", "pluggy", "__main__", "_frozen_importlib")
+RUNNERS = ("_pytest", "pytest", "pluggy", "__main__", __package__, "_frozen_importlib")
 
 
 class Ties:
-    def __init__(self, root: str) -> None:
-        self.root = root
+    def __init__(self, root: str, when_entered: Callable[[CodeType, Callable[[], None]], None]) -> None:
+        self.root, self.when_entered = root, when_entered
         self.names = {name: kind for kind, names in NAMES.items() for name in names.split()}
         for kind, place in (("home", os.environ.get("HOME", "/")), ("path", root)):
             variables = (name for name, value in os.environ.items() if len(place) > 1 and place in value)
@@ -86,18 +89,14 @@ class Ties:
             self.search(arguments[0])
 
     def search(self, module: CodeType) -> None:
-        """Reports the names in a module. Those in a test function that nothing else uses concern only that test."""
+        """Reports the names in code that runs. Those in a test function that nothing else uses concern only it."""
         functions = list(codes_in(module, ""))
         used = {name for code, _ in functions if is_function(code) for name in code.co_names + code.co_varnames}
         for code, outermost in functions:
             is_test = outermost.startswith("test") and outermost not in used and "conftest" not in code.co_filename
             for name in sorted(self.names.keys() & names_in(code)):
-                self.report(self.names[name], outermost if is_test else "", code, f"uses {name}")
-
-
-def is_function(code: CodeType) -> bool:
-    """Returns false for the body of a module or a class (`CO_OPTIMIZED`)."""
-    return bool(code.co_flags & 1)
+                scope = outermost if is_test else ""
+                self.when_entered(code, partial(self.report, self.names[name], scope, code, f"uses {name}"))
 
 
 def codes_in(code: CodeType, outermost: str) -> Iterator[tuple[CodeType, str]]:
@@ -146,6 +145,3 @@ def may_keep(frame: FrameType) -> bool:
     code = frame.f_code
     is_cached = hasattr(frame.f_globals.get(code.co_name), "cache_info")
     return not is_function(code) or is_cached or dis.opmap["STORE_GLOBAL"] in code.co_code[::2]
-
-
-Ties(os.environ["MESH_PROJECT_ROOT"]).install()

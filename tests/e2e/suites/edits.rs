@@ -1,0 +1,114 @@
+//! An edit in a function runs the tests of pytest that can have used it.
+
+use mesh_tests::{MeshHome, Project, binary, finished};
+
+use crate::suites::basics::{has_pytest, in_environment, pytest_with, test};
+
+const LIBRARY: &str = "import functools, sys, warnings\n\
+    def value(): return 11\n\
+    @functools.cache\ndef kept(): return value()\n\
+    def other(): return 2\n\
+    def line(): return sys._getframe().f_lineno\n\
+    def old(): warnings.warn('old')\n\
+    class Later:\n def method(self): pass\n";
+
+/// Returns a project with that library, and a file for each test.
+fn project(tests: &[(&str, &str)]) -> Option<Project> {
+    let project = pytest_with(&[("lib.py", LIBRARY)])?;
+    for (name, body) in tests {
+        let text =
+            format!("import inspect, os, subprocess, sys, pytest, lib\ndef test():\n {body}\n");
+        std::fs::write(project.directory().join(format!("test_{name}.py")), text).unwrap();
+    }
+    Some(project)
+}
+
+fn names(tests: Vec<&str>) -> Vec<&str> {
+    tests.into_iter().map(|it| it["test_".len()..].split('.').next().unwrap()).collect()
+}
+
+#[test]
+fn every_way_to_use_a_function_makes_its_edit_count() {
+    let tests = [
+        ("call", "assert lib.value() == 11"),
+        (
+            "child",
+            "subprocess.check_call([sys.executable, '-c', 'import lib; exit(lib.value() - 11)'])",
+        ),
+        ("constants", "assert 11 in lib.value.__code__.co_consts"),
+        ("copy", "assert eval(lib.value.__code__.replace()) == 11"),
+        ("fork", "assert not os.waitpid(os.fork() or os._exit(lib.value() - 11), 0)[1]"),
+        ("grep", "subprocess.check_call(['grep', '11', 'lib.py'])"),
+        ("marshal", "import marshal as m; assert eval(m.loads(m.dumps(lib.value.__code__))) == 11"),
+        ("size", &format!("assert os.path.getsize('lib.py') == {}", LIBRARY.len())),
+        ("source", "assert '11' in inspect.getsource(lib.value)"),
+        (
+            "thread",
+            "from concurrent import futures as f; assert f.ThreadPoolExecutor().submit(lib.value).result() == 11",
+        ),
+        ("traced", "sys.settrace(lambda *_: None); assert lib.value() == 11"),
+        ("unrelated", "assert lib.other() == 2 and inspect.signature(lib.value)"),
+    ];
+    let (Some(project), mesh) = (project(&tests), MeshHome::new()) else { return };
+    test(&project, &mesh, "-j1").0.ok();
+    project.edit("sed -i s/11/3/ lib.py");
+    let (done, users) = (test(&project, &mesh, "-j1"), tests.map(|it| it.0)[..11].to_vec());
+    assert_eq!((names(done.ran()), names(done.failed())), (users.clone(), users));
+}
+
+#[test]
+fn a_source_that_is_read_under_another_name_counts_as_a_whole() {
+    let body =
+        "os.link('lib.py', 'x'); text = open('x').read(); os.remove('x'); assert '11' in text";
+    let (Some(project), mesh) = (project(&[("link", body)]), MeshHome::new()) else { return };
+    let first = test(&project, &mesh, "-j1 -- -vvv").0;
+    assert!(first.code == Some(0) && !first.stderr.contains("--- "), "{}", first.stderr);
+    project.edit("sed -i s/11/3/ lib.py");
+    assert_eq!(names(test(&project, &mesh, "-j1 -- -vvv").failed()), ["link"]);
+}
+
+#[test]
+fn lines_and_kinds_of_functions_count_where_they_are_seen() {
+    let tests = [
+        ("frame", "assert lib.line() == 6"),
+        ("kind", "assert lib.other() and not inspect.isgeneratorfunction(lib.value)"),
+        ("warning", "with pytest.warns() as all: lib.old()\n assert all[0].lineno == 7"),
+    ];
+    let (Some(project), mesh) = (project(&tests), MeshHome::new()) else { return };
+    test(&project, &mesh, "-j1").0.ok();
+    project.edit(r"sed -i 's/return 11/\n return 11/' lib.py");
+    let done = test(&project, &mesh, "-j1");
+    assert_eq!((names(done.ran()), done.failed().len()), (vec!["frame", "warning"], 2));
+    project.edit("sed -i 's/return 11/yield 11/' lib.py");
+    assert_eq!(test(&project, &mesh, "-j1").failed().len(), 3);
+    project.edit("sed -i 's/yield 11/break/' lib.py");
+    assert_eq!(test(&project, &mesh, "-j1").0.code, Some(2));
+}
+
+#[test]
+fn a_test_depends_on_those_before_it_and_gets_them_if_it_needs_them() {
+    let text = "import lib\nSEEN = []\ndef test_a(): SEEN.append(lib.other())\n\
+                def test_b(): assert lib.kept() and SEEN\ndef test_c(): assert lib.kept() == 11\n";
+    let Some(project) = pytest_with(&[("lib.py", LIBRARY), ("test_x.py", text)]) else { return };
+    let mesh = MeshHome::new();
+    test(&project, &mesh, "-j1").0.ok();
+    project.edit("sed -i 's/== 11/> 10/' test_x.py");
+    assert_eq!(test(&project, &mesh, "-j1").ran(), ["test_x.py::test_c"]);
+    project.edit("sed -i s/11/3/ lib.py");
+    let done = test(&project, &mesh, "-j1");
+    assert_eq!((done.ran().len(), done.failed()), (2, vec!["test_x.py::test_c"]));
+}
+
+#[test]
+fn seeded_edits_give_the_verdicts_of_plain_runs() {
+    if !has_pytest() {
+        return;
+    }
+    let project = Project::own("edited-suite");
+    let mut check =
+        in_environment(&project, concat!(env!("CARGO_MANIFEST_DIR"), "/extended/edits"));
+    check.env("MESH", binary()).args(["verdicts", ".", "--count=12"]);
+    check.envs(std::env::var_os("MESH_TESTS_SEED").map(|it| ("MESH_TESTS_SEED", it)));
+    let output = finished(check.output().unwrap()).ok();
+    assert!(output.contains("12 edits") && output.contains(" 0 differ"), "{output}");
+}
