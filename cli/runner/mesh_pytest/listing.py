@@ -28,7 +28,9 @@ class Lister(Session):
 
     def list(self, arguments: list[str]) -> int:
         # Rewriting the assertions takes most of the time, and is only of use if the result is kept.
-        status = self.main([*arguments, "--collect-only", "-qq", *["--assert=plain"] * sys.dont_write_bytecode])
+        return self.main([*arguments, "--collect-only", "-qq", *["--assert=plain"] * sys.dont_write_bytecode])
+
+    def finish(self, status: int) -> int:
         self.reach.report()
         return 0 if status == pytest.ExitCode.NO_TESTS_COLLECTED else status
 
@@ -95,6 +97,8 @@ class Lister(Session):
         elif reason := report_of(session, self.options):
             emit("one_piece", reason)
             emit("mergeable")
+        # No test runs, so it would take all snapshots for unused ones, and may delete them.
+        self.config.pluginmanager.set_blocked("syrupy")
         shared = {owner for item in session.items for owner in fixture_owners(item)}
         self.collected.update(
             it for it, _ in self.config.pluginmanager.list_name_plugin() if it.endswith("conftest.py")

@@ -48,10 +48,14 @@ class Session:
         vars(importlib.import_module("_pytest.warnings"))["warning_record_to_str"] = lambda it: str(it.message)
         owner, scratch = os.getpid(), self.scratch
         try:
-            return int(pytest.main([*arguments, "-q", "-o", f"cache_dir={scratch}/cache"], [self]))
+            return self.finish(int(pytest.main([*arguments, "-q", "-o", f"cache_dir={scratch}/cache"], [self])))
         finally:
             if os.getpid() == owner:
                 shutil.rmtree(scratch, ignore_errors=True)
+
+    def finish(self, status: int) -> int:
+        """Reports on the session while its temporary files exist, and returns the exit status."""
+        raise NotImplementedError
 
     def narrow_searches(self, is_listed: bool) -> None:
         """Keeps the session from depending on the files that pytest only passes on its way to the tests.

@@ -70,7 +70,9 @@ class Shard(Session):
     def run(self, arguments: list[str]) -> int:
         # The listing has compiled the modules.
         sys.dont_write_bytecode = True
-        status = self.main(arguments)
+        return self.main(arguments)
+
+    def finish(self, status: int) -> int:
         if not self.has_begun:
             return status
         finish_threads_and_handlers()

@@ -46,7 +46,7 @@ impl<'m> Checkout<'m> {
     fn mesh_with(&self, words: &[&str], variables: &[(&str, &str)]) -> Finished {
         let home = self.root.parent().unwrap();
         let path =
-            format!("{}/bin:{}/python/bin:/usr/bin:/bin", home.display(), target().display());
+            format!("{}/bin:{}/pytest/bin:/usr/bin:/bin", home.display(), target().display());
         let mut command = self.mesh.command(words);
         command.current_dir(&self.root).env("HOME", home).env("USER", home.file_name().unwrap());
         let done =
@@ -336,7 +336,7 @@ def test_rootdir(pytestconfig): assert "alice" in str(pytestconfig.rootpath)
 
 #[test]
 fn pytest_runs_only_the_tests_that_ask_for_their_path() {
-    if !target().join("python/bin/pytest").exists() {
+    if !target().join("pytest/bin/pytest").exists() {
         return skip::missing("pytest is not installed: run tests/prepare/python");
     }
     let members = TestMesh::on_loopback(2);

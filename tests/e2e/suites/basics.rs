@@ -32,7 +32,7 @@ impl Tested {
 /// Returns a command that finds pytest and Rust.
 pub(crate) fn in_environment(project: &Project, program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = project.command(program);
-    let path = format!("{}/python/bin:{}", target().display(), std::env::var("PATH").unwrap());
+    let path = format!("{}/pytest/bin:{}", target().display(), std::env::var("PATH").unwrap());
     let rust =
         ["RUSTUP_HOME", "RUSTUP_TOOLCHAIN"].map(|name| Some((name, std::env::var_os(name)?)));
     command.env("PATH", path).envs(rust.into_iter().flatten());
@@ -141,7 +141,7 @@ fn the_tests_of_a_crate_run_as_under_cargo() {
 }
 
 pub(crate) fn has_pytest() -> bool {
-    let is_installed = target().join("python/bin/pytest").exists();
+    let is_installed = target().join("pytest/bin/pytest").exists();
     if !is_installed {
         skip::missing("pytest is not installed: run tests/prepare/python");
     }

@@ -59,7 +59,7 @@ fn the_environment_of_the_project_is_found_and_a_missing_pytest_is_explained() {
     let (Some(project), mesh) = (pytest_with(&[("test_a.py", text)]), MeshHome::new()) else {
         return;
     };
-    let own = target().join("python").display().to_string();
+    let own = target().join("pytest").display().to_string();
     project.edit(&format!("ln -s '{own}' .venv; .venv/bin/python -m venv --without-pip .bare"));
     test_with(&project, &mesh, "", &[("PATH", "/usr/bin:/bin")]).0.ok();
     let bare = format!("{}/.bare/bin", project.directory().display());

@@ -9,7 +9,7 @@ const OTHER: &str = "import lib\ndef test(): assert lib.two()\n";
 
 /// Other tests would only be slower with these plugins, so they are not in their environment.
 fn plugins() -> String {
-    format!("{}/python/lib/python-plugins/site-packages", target().display())
+    format!("{}/pytest/lib/python-plugins/site-packages", target().display())
 }
 
 fn with_plugins(project: &Project, mesh: &MeshHome, line: &str) -> Tested {

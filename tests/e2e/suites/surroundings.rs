@@ -27,7 +27,7 @@ impl Place {
     /// Runs mesh with these further variables.
     fn mesh(&self, home: &MeshHome, variables: &[(&str, &str)], words: &[&str]) -> Finished {
         let mut command = home.command_with_parent(words);
-        let path = format!("{}/python/bin:{}", target().display(), std::env::var("PATH").unwrap());
+        let path = format!("{}/pytest/bin:{}", target().display(), std::env::var("PATH").unwrap());
         command.current_dir(&self.0).env("PATH", path);
         finished(command.envs(variables.iter().copied()).output().unwrap())
     }

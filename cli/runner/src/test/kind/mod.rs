@@ -401,7 +401,9 @@ fn kind_of(path: &Path) -> Result<Named, BuildError> {
         Some(Named::Ctest)
     } else if path.is_dir() {
         let path = path.canonicalize().map_err(BuildError::io(path))?;
-        path.ancestors().find_map(|directory| {
+        // The nearest project is meant, also if mesh cannot run its tests.
+        let nearest = path.ancestors().find(|it| others::is_project(it));
+        nearest.and_then(|directory| {
             let is_package = directory.join("Cargo.toml").exists();
             is_package
                 .then_some(Named::Libtest)

@@ -23,6 +23,11 @@ const SIGNS: [(&str, &str, &str, &str); 11] = [
 /// Number of the last of these whose tests are usually those of another runner, if there is one.
 const FRONTS: usize = 3;
 
+/// Returns true if a directory has a suite of its own.
+pub(super) fn is_project(directory: &Path) -> bool {
+    !runners_in(directory, Some(Named::Lines)).is_empty()
+}
+
 /// Returns the runners of a directory other than the `chosen` one, each with its command.
 pub(super) fn runners_in(
     directory: &Path,
