@@ -1,6 +1,7 @@
 //! `mesh run`: watched commands, and when their results are reused.
 
 mod everyday;
+mod interfaces;
 mod invalidation;
 mod io_uring;
 mod leftovers;

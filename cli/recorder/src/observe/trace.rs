@@ -40,6 +40,9 @@ use crate::programs::{kinds, randomness};
 /// The caller's own terminal.
 const TERMINAL: &str = "/dev/tty";
 
+/// Variable of the commands that run Python calls. These get the processor and the memory of their worker, as in a thunk.
+const PYTHON_CALLS: &str = "MESH_PYTHON_CALLS";
+
 /// Interprets the system calls of a command.
 pub(crate) struct Trace<S = NoSupplier> {
     pub(crate) files: FileTrace<S>,
@@ -61,6 +64,8 @@ pub(crate) struct Trace<S = NoSupplier> {
     unique: BTreeMap<Pid, Option<PathBuf>>,
     is_test: bool,
     is_disturbed: bool,
+    /// The result may depend on the files about the machine, and the sandbox lacks these.
+    lacks_machine: bool,
 }
 
 /// Returns the name of the program that a thread runs. All tools of uutils are links to one program.
@@ -77,6 +82,8 @@ impl<S: Supply> Trace<S> {
         is_test: bool,
     ) -> Self {
         let mut trace = Self {
+            lacks_machine: supplier.is_some()
+                && !environment.contains_key(OsStr::new(PYTHON_CALLS)),
             files: FileTrace::new(contents, supplier),
             claims: Claims::new(),
             nondeterminism: NondeterminismFinder::default(),
@@ -294,11 +301,15 @@ impl<S: Supply> Trace<S> {
             _ if kinds::is_runtime_setting(&place, || tool_of(pid)) => {
                 return;
             }
-            Effect::None if self.files.supplier().is_some() && system::is_about_machine(&place) => {
+            Effect::None if self.lacks_machine && system::is_about_machine(&place) => {
                 return self.files.forbid_reuse(SandboxLimit::MachineFile(place));
             }
             Effect::None if self.is_test => return,
             Effect::None => return self.nondeterminism.open_device(pid, &place),
+            // npm only checks its setting `local-address`. Its scripts run in processes with other names.
+            Effect::Volatile if place == Path::new("/sys/class/net") && name_of(pid) == "npm" => {
+                return;
+            }
             // bash only looks whether it has a terminal.
             Effect::Volatile if place == Path::new(TERMINAL) && has(libc::O_NONBLOCK) => return,
             // The compiler of a doctest asks for its width before it prints a message.

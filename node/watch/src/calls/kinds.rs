@@ -83,6 +83,8 @@ pub(crate) enum CallKind {
     Lock,
     Bind,
     Connect,
+    /// Sends a message to an address.
+    Send,
     /// Affects the process whose id is in this argument.
     Affect(usize),
     Use,

@@ -12,6 +12,9 @@ pub use kinds::{BrokerCall, FileCall};
 pub(crate) use kinds::{CallKind, Flags, Group, Naming, Unless};
 use table::CALLS;
 
+/// Name of any use of the network in reports.
+pub(crate) const NETWORK: &str = "a connection to the network";
+
 /// Bound of the numbers of calls on both architectures.
 const NUMBERS: usize = 512;
 

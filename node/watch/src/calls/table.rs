@@ -4,7 +4,7 @@ use super::CallKind::*;
 use super::Group::*;
 use super::Naming::{At, AtWithFlags, Descriptor, Path, Unfollowed};
 use super::Unless::{Is, IsNoneOf, IsNull, IsOfDescriptor, IsOfDescriptorOrMarked};
-use super::{BrokerCall as B, Description, FileCall as F, Flags, call};
+use super::{BrokerCall as B, Description, FileCall as F, Flags, NETWORK, call};
 
 /// Calls that are newer than the table of libc: `fchmodat2` is of Linux 6.6, `setxattrat` and `removexattrat` are of 6.13.
 const SYS_FCHMODAT2: i64 = 452;
@@ -20,7 +20,6 @@ const TRACE_OTHERS: &[u32] = &[16, 0x4206];
 /// `FS_IOC_SETFLAGS` and `FS_IOC_FSSETXATTR`, which chattr(1) uses.
 const SET_FLAGS: &[u32] = &[0x4008_6602, 0x401C_5820];
 
-const NETWORK: &str = "a connection to the network";
 const MOUNTS: &str = "a mount";
 const IPC: &str = "a call for System V or POSIX message queues, semaphores or shared memory";
 const SYSTEM: &str = "a change of the system's settings";
@@ -137,7 +136,7 @@ pub(super) const CALLS: &[Description] = &[
         .watch(Contacts, Final(NETWORK))
         .unless(Is(0, libc::AF_UNIX as u32))
         .broker(B::Socket),
-    call(libc::SYS_sendto).watch(Changes, Final(NETWORK)).unless(IsNull(4)).uses(&[0]),
+    call(libc::SYS_sendto).watch(Changes, Send).unless(IsNull(4)).uses(&[0]),
     // Signals and timers. Even without a signal, kill(2) tells a command whether a process runs.
     call(libc::SYS_kill).watch(Contacts, Affect(0)).unless(Is(1, 0)).watch(Locks, Affect(0)),
     call(libc::SYS_tkill).watch(Changes, Affect(0)),

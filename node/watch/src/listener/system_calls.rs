@@ -180,7 +180,13 @@ pub(super) fn may_wait(raw: &Call) -> bool {
             second & (libc::LOCK_NB | libc::LOCK_UN) == 0
         }
         Some(CallKind::Lock) => [libc::F_SETLKW, libc::F_OFD_SETLKW].contains(&second),
-        Some(CallKind::Connect | CallKind::Use | CallKind::Ring | CallKind::Final(_)) => true,
+        Some(
+            CallKind::Connect
+            | CallKind::Send
+            | CallKind::Use
+            | CallKind::Ring
+            | CallKind::Final(_),
+        ) => true,
         Some(_) => false,
         None => ![libc::SYS_dup, libc::SYS_dup2, libc::SYS_dup3, libc::SYS_fcntl, libc::SYS_mmap]
             .contains(&raw.number),
@@ -268,6 +274,11 @@ pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> 
             Peer::Loopback(_) | Peer::Other => return None,
         },
         CallKind::Connect => return Some(SystemCall::Connect(caller.address(arguments)?)),
+        // The kernel answers with what it also shows in this directory.
+        CallKind::Send if caller.lists_interfaces(arguments) => {
+            return Some(SystemCall::Open { path: "/sys/class/net".into(), flags: 0 });
+        }
+        CallKind::Send => return Some(SystemCall::Final(calls::NETWORK)),
         CallKind::Affect(at) => return Some(SystemCall::Affect(arguments[at] as i32)),
         CallKind::Use => return decode_use(raw, caller),
         CallKind::Terminal => {
@@ -351,6 +362,17 @@ impl CallingProcess {
 
     fn descriptor(&self, number: RawFd) -> String {
         format!("/proc/{}/fd/{number}", self.pid)
+    }
+
+    /// Returns true if a call of sendto(2) only asks for the network interfaces or their addresses, as getifaddrs(3) does.
+    fn lists_interfaces(&self, &[_, message, length, _, address, _]: &[u64; 6]) -> bool {
+        let short = |at: u64| memory::read(self.pid, at).map(u16::from_ne_bytes);
+        // `nlmsghdr` of netlink(7): length, type and flags. A longer buffer has further messages.
+        short(address) == Some(libc::AF_NETLINK as u16)
+            && memory::read(self.pid, message).map(u32::from_ne_bytes).map(u64::from)
+                == Some(length)
+            && matches!(short(message + 4), Some(libc::RTM_GETLINK | libc::RTM_GETADDR))
+            && short(message + 6) == Some((libc::NLM_F_REQUEST | libc::NLM_F_DUMP) as u16)
     }
 
     /// Returns the address in a call of bind(2) or connect(2).
