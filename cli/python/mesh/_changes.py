@@ -37,8 +37,18 @@ def check_unchanged(name: str, path: str) -> None:
             header = file.read(16)
         numbers = [int.from_bytes(header[start : start + 4], "little") for start in (4, 8, 12)]
         is_changed |= numbers[0] == 0 and numbers[1:] != [int(found.st_mtime) & 0xFFFFFFFF, now[0] & 0xFFFFFFFF]
-    if is_changed:
+    if is_changed and _is_autoreloaded(name, found.st_mtime):
+        _imported[name] = (spec, now)
+    elif is_changed:
         raise Error(f"{path} changed after the program imported it; start the program again, or reload the module")
+
+
+def _is_autoreloaded(name: str, modified: float) -> bool:
+    """Returns whether IPython has applied this version of a module. From version 9 on, it does so without an import."""
+    shell = sys.modules["IPython"].get_ipython() if "IPython" in sys.modules else None
+    reloader: Any = shell and getattr(shell.magics_manager.registry.get("AutoreloadMagics"), "_reloader", None)
+    is_seen = getattr(reloader, "modules_mtimes", {}).get(name) == modified
+    return is_seen and reloader.failed.get(sys.modules[name].__file__) != modified
 
 
 #: Types of modules and classes that keep functions as their source defines them.

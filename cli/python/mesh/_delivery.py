@@ -1,6 +1,6 @@
 """Repeats on this machine what a call did to the files of its sandbox.
 
-A call does not see the files of this machine, so it cannot have meant to destroy one. An existing file is therefore
+Such a call has not seen the files of this machine, so it cannot have meant to destroy one. An existing file is
 replaced only if an earlier call wrote it, it is unchanged since, and the call did not look for it.
 """
 
@@ -13,7 +13,7 @@ import tempfile
 from collections.abc import Sequence
 from typing import Any
 
-from ._effects import HOME, OUT, WORK, is_below, matches
+from ._effects import HOME, OUT, WORK, is_below
 from ._notes import notes
 
 #: Number of problems that an error lists.
@@ -28,14 +28,14 @@ class Delivery:
     """Delivers the effects of one call."""
 
     def __init__(self, directory: str, written: set[str]) -> None:
-        """`written` has the paths that other calls of the same map or executor wrote, and receives those of this."""
+        """`written` has the paths that other calls of the same map wrote, and receives those of this."""
         self.directory, self.written = directory, written
 
     def deliver(self, effects: Sequence[Sequence[Any]]) -> str:
         """Repeats all effects that it can. Returns a description of the others, or an empty text."""
         problems = []
-        for kind, inside, *details in effects:
-            path = self._place(inside)
+        for kind, inside, *details in (it for it in effects if it[0] in ("extended", "directory", "link", "file")):
+            path = self.place(inside)
             try:
                 getattr(self, f"_{kind}")(path, *details)
             except Conflict as error:
@@ -46,7 +46,7 @@ class Delivery:
             problems[PROBLEMS_MAX:] = [f"and {len(problems) - PROBLEMS_MAX} more"]
         return "\n".join(problems)
 
-    def _place(self, inside: str) -> str:
+    def place(self, inside: str) -> str:
         """Returns the path on this machine for one in the sandbox."""
         parent = os.path.dirname(self.directory)
         for root, outside in ((WORK, self.directory), (HOME, os.path.expanduser("~")), (OUT, parent)):
@@ -54,26 +54,21 @@ class Delivery:
                 return os.path.normpath(os.path.join(outside, os.path.relpath(inside, root)))
         return inside
 
-    def _missed(self, path: str) -> None:
-        if os.path.lexists(path):
-            raise Conflict("was to be removed or changed, but the function does not see it; do that in your program")
-
-    def _sought(self, path: str) -> None:
-        if os.path.exists(path) and not self._is_of_calls(path) and not is_below(self.directory, path):
-            raise Conflict("exists here, but the function looked for it in vain; pass files as mesh.File")
-
-    def _listed(self, path: str, pattern: str, seen: Sequence[str]) -> None:
-        for name in sorted(set(matches(path, pattern)).difference(seen)):
-            if not self._is_of_calls(os.path.normpath(os.path.join(path, name))):
-                advice = "list the files in your program, and pass them as mesh.File"
-                raise Conflict(f"has {name}, which the function missed in its listing; {advice}")
-
-    def _is_of_calls(self, path: str) -> bool:
+    def is_of_map(self, path: str) -> bool:
         """Returns true for what other calls of the same map have made. They might have run later."""
-        return path in self.written or os.path.isdir(path) and any(is_below(it, path) for it in self.written)
+        return path in self.written
 
-    def _changed(self, path: str) -> None:
-        raise Conflict("was written by the import of a module, and the call changed it; open it in the function")
+    def may_write(self, path: str, use: str, content: bytes) -> bool:
+        """Returns true if a call would have left this content also with the file that is here."""
+        if not os.path.lexists(path):
+            return True
+        if not os.path.isfile(path) or use == "sought" or use == "appended" and content:
+            return False
+        if use != "replaced" and content and self.is_of_map(path):
+            return False
+        found = _digest(path)
+        is_of_call = use == "replaced" and notes().known(f"file {path}") == found
+        return is_of_call or found == hashlib.sha256(content).hexdigest()
 
     def _extended(self, path: str, content: bytes) -> None:
         os.makedirs(os.path.dirname(path), exist_ok=True)
@@ -86,7 +81,7 @@ class Delivery:
             self.written.add(path)
 
     def _link(self, path: str, target: str) -> None:
-        target = self._place(target)
+        target = self.place(target)
         if is_below(target, os.path.dirname(OUT)):
             raise Conflict("is a link to a file of the sandbox; copy the file instead")
         if not (os.path.islink(path) and os.readlink(path) == target):
@@ -104,17 +99,10 @@ class Delivery:
         notes().note(f"file {path}", digest)
 
     def _replace(self, path: str, use: str, content: bytes, digest: str) -> None:
-        if not os.path.isfile(path):
-            raise Conflict("exists and is not a regular file")
-        found = _digest(path)
-        if use == "appended" and content:
-            raise Conflict("exists, and the function appended to a file of its own; return the text instead")
-        if use != "replaced" and content and path in self.written:
-            raise Conflict("was also written by another call; give each its own name, or remove it in the function")
-        if found == digest:
+        if not self.may_write(path, use, content):
+            raise Conflict("was written by another program meanwhile")
+        if _digest(path) == digest:
             return
-        if use != "replaced" or notes().known(f"file {path}") != found:
-            raise Conflict("exists with other content, and was not replaced; remove it, or write to another name")
         path = os.path.realpath(path)
         with tempfile.TemporaryDirectory(prefix=".mesh-", dir=os.path.dirname(path)) as staging:
             new = os.path.join(staging, "new")

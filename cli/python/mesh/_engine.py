@@ -1,4 +1,5 @@
-"""Runs calls through `mesh force -`: groups short calls into chunks, and finds known results.
+"""Runs calls through `mesh force -`: groups short calls into chunks, and finds known results. Calls that
+turn out to need the files of this machine continue through `mesh xargs`.
 
 One thread makes all decisions. It receives events from callers and from the thread that reads results.
 """
@@ -24,13 +25,14 @@ from concurrent.futures import Future, wait
 from typing import Any, Deque, Dict, Iterable, List, Optional, Sequence, Set, Tuple
 from collections import deque
 
-from . import _program, _worker
+from . import _program, _worker, _xargs
 from ._chunks import ChunkWriter
 from ._delivery import Delivery
 from ._disclosure import with_advice
 from ._evidence import Sample, unconfirmed
 from ._function import Item, Memo, TravelFunction
 from ._jobs import of_jobs
+from ._needs import Needs
 from ._notes import notes
 from ._values import Error
 
@@ -64,20 +66,13 @@ LOSSES_MAX = 3
 #: Code of a line of `mesh force -` that needs a missing object.
 NOT_FOUND = 66
 
+#: Modules whose objects keep their state in files. A run without these would compute again what they have stored.
+WITH_FILES = ("joblib.memory",)
+
 SHARED_GENERATOR = (
     "a function draws from a random generator that exists outside of its calls, so mesh gives it a new seed for each call; "
     "for repeatable results, pass a seed or a generator with each item"
 )
-
-#: Program that starts another one, which ends when the process with the given number does, even after `kill -9`. The
-#: engine's thread starts it, and lives as long as its process.
-END_TOGETHER = """
-import ctypes, os, signal, sys
-PR_SET_PDEATHSIG = 1
-ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
-if os.getppid() == int(sys.argv[1]):
-    os.execv(sys.argv[2], sys.argv[2:])
-"""
 
 
 class Batch:
@@ -89,19 +84,17 @@ class Batch:
         self.environments: Dict[Any, Any] = {}
         #: Number of occurrences of each item so far.
         self.counts: Dict[Any, int] = {}
-        #: Paths of the files that the calls have written.
-        self.written: Set[str] = set()
 
 
 class Call:
     """One call, and its future result."""
 
-    __slots__ = ("item", "memo", "batch", "directory", "is_unique", "has_drawn", "future", "losses", "streams")
+    __slots__ = ("item", "memo", "batch", "origin", "written", "is_unique", "has_drawn", "future", "losses", "streams")
 
-    def __init__(self, item: Item, memo: Memo, batch: Batch, directory: str) -> None:
+    def __init__(self, item: Item, memo: Memo, batch: Batch, origin: _xargs.Origin, written: Set[str]) -> None:
         self.item, self.memo, self.batch = item, memo, batch
-        #: Working directory of the caller, which receives the files of the call.
-        self.directory = directory
+        #: The calls of one map share this object, and the paths of the files that they have written.
+        self.origin, self.written = origin, written
         #: True if the call must not be answered by a thunk that has run before, or that runs for another call.
         self.is_unique = not memo
         #: True once it is known that the call drew random numbers.
@@ -121,6 +114,8 @@ class Group:
         self.waiting: Deque[Call] = deque()
         #: Calls that must not share a process with others, because that failed.
         self.alone: Deque[Call] = deque()
+        #: Calls that need the files of this machine.
+        self.needy: List[Call] = []
         #: Shortest time of a chunk by its number of calls, in seconds.
         self.samples: Dict[int, float] = {}
         self.started = time.monotonic()
@@ -169,6 +164,8 @@ class Engine:
         self.groups: Dict[str, Group] = {}
         self.chunks: Dict[int, Tuple[Group, List[Call], int]] = {}
         self.process: Optional["subprocess.Popen[bytes]"] = None
+        #: Processes with unfinished commands, by what their calls have in common.
+        self.xargs: Dict[Any, _xargs.Xargs] = {}
         self.lines = 0
         self.errors: Any = None
         self.writer = ChunkWriter()
@@ -192,8 +189,9 @@ class Engine:
         for secret in {function.secret, *(item.secret for item in items)} - {""}:
             if not (function.options.local or function.rule.is_local):
                 _warn_of(secret)
-        directory = os.getcwd()
-        calls = [Call(item, function.options.memo, batch, directory) for item in items]
+        origin = _xargs.Origin.now()
+        written: Set[str] = set()
+        calls = [Call(item, function.options.memo, batch, origin, written) for item in items]
         for call in calls:
             self.open[call.future] = call
             call.future.add_done_callback(self.open.pop)
@@ -269,7 +267,7 @@ class Engine:
     def _fail_all(self, error: BaseException) -> None:
         calls = [call for _, some, _ in self.chunks.values() for call in some]
         for group in self.groups.values():
-            calls += [*group.waiting, *group.alone, *group.sample.give_up()]
+            calls += [*group.waiting, *group.alone, *group.needy, *group.sample.give_up()]
         self.chunks.clear()
         self.groups.clear()
         self._kill()
@@ -282,10 +280,11 @@ class Engine:
     def _on_abandon(self) -> None:
         if self.local is not None:
             self.local.abandon()
+        self._close_idle()
         for group in self.groups.values():
             group.waiting = deque(call for call in group.waiting if not call.future.cancelled())
             group.alone = deque(call for call in group.alone if not call.future.cancelled())
-        waits = any(group.waiting or group.alone or group.sample.has_waiting() for group in self.groups.values())
+        waits = any(group.waiting or group.alone or group.needy or group.sample.has_waiting() for group in self.groups.values())
         if not waits and all(call.future.cancelled() for _, calls, _ in self.chunks.values() for call in calls):
             self.chunks.clear()
             self.groups.clear()
@@ -314,6 +313,12 @@ class Engine:
                 self.local.events.put(("submit", function, staying))
         group = self.groups.setdefault(function.key, Group(function))
         group.draws = function.is_likely_chance or bool(notes().known(f"draws {function.key}"))
+        for chunk in (earlier := _xargs.earlier_chunks(function, calls)):
+            self._send_command(function, chunk)
+        taken = {call for chunk in earlier for call in chunk}
+        calls = [call for call in calls if call not in taken]
+        if not function.modules.isdisjoint(WITH_FILES):
+            return group.needy.extend(calls)
         keys = [call.item.key for call in calls]
         of_job, known = notes().take_results(of_jobs(function), keys), notes().results(function.key, keys)
         are_of_job = [of_job.pop(key, None) for key in keys]
@@ -348,6 +353,7 @@ class Engine:
 
     def _send(self, group: Group) -> None:
         """Sends as many chunks as are reasonable now."""
+        self._send_needy(group)
         while group.alone:
             self._try_chunk(group, [group.alone.popleft()])
         if len(group.waiting) > 1 and time.monotonic() - self.asked > WIDTH_SECONDS:
@@ -371,6 +377,66 @@ class Engine:
             return self._send(group)
         if not group.running:
             self.groups.pop(group.function.key, None)
+
+    def _send_needy(self, group: Group) -> None:
+        """Turns the calls that need files into commands, and those of the same maps that have not started."""
+        if not group.needy:
+            return
+        maps: Dict[int, List[Call]] = {id(call.origin): [] for call in group.needy}
+        others: List[Call] = []
+        for call in (*group.needy, *group.waiting):
+            maps.get(id(call.origin), others).append(call)
+        for calls in maps.values():
+            for chunk in _xargs.new_chunks(group.function, calls, max(self.slots, self.width)):
+                self._send_command(group.function, chunk)
+        group.needy, group.waiting = [], deque(others)
+
+    def _send_command(self, function: TravelFunction, calls: List[Call]) -> None:
+        calls = [call for call in calls if not call.future.cancelled()]
+        if not calls:
+            return
+        # A command that has changed files cannot begin again when it meets a stand-in.
+        if function.aside_labels and not function.has_aside:
+            _warn_of("a function that needs files has " + ", and ".join(function.aside_labels))
+            function = function.whole()
+        first = calls[0]
+        flags = _xargs.flags_of(function.options._replace(memo=first.memo), self.is_local or function.is_local)
+        key = (first.batch, first.origin, flags)
+        if key not in self.xargs:
+            self.xargs[key] = _xargs.Xargs(self.home[1], first.origin, flags, self.events.put)
+        self.xargs[key].send(function, calls)
+
+    def _on_command(self, xargs: _xargs.Xargs, end: _xargs.End) -> None:
+        if end.number not in xargs.chunks:
+            return
+        function, calls = xargs.chunks.pop(end.number)
+        self._close_idle()
+        reasons = [] if xargs.chunks or end.status else xargs.reasons(END_SECONDS)
+        for number, call in enumerate(calls):
+            try:
+                while reasons:
+                    warnings.warn(f"mesh ran a call that needs files on this machine: {reasons.pop()}")
+                if end.results is None:
+                    is_late = end.seconds >= (function.options.timeout or math.inf)
+                    raise Error(f"{call.item.label}: {'it timed out' if is_late else end.reason}")
+                if end.status == _worker.NOT_LOADED:
+                    raise function.load_error(end.results)
+                result, streams, _, drawn = end.results[number]
+                self._settle_result(Group(function), call, (result, streams, [], drawn))
+            except Exception as error:
+                _settle(call, error=error)
+
+    def _on_xargs_end(self, xargs: _xargs.Xargs) -> None:
+        for _, calls in xargs.chunks.values():
+            for call in calls:
+                _settle(call, error=Error(f"`mesh xargs` ended with status {xargs.process.returncode}: {xargs.messages.strip()}"))
+        self._close_idle()
+
+    def _close_idle(self) -> None:
+        """Ends each `mesh xargs` for whose commands nobody waits."""
+        for key, xargs in list(self.xargs.items()):
+            if all(call.future.done() for _, calls in xargs.chunks.values() for call in calls):
+                self.xargs.pop(key).close()
 
     def _try_chunk(self, group: Group, calls: List[Call]) -> None:
         try:
@@ -406,15 +472,7 @@ class Engine:
             if self.is_local:
                 command.append("--local")
                 variables.pop("MESH_REMOTE_ONLY", None)
-            self.process = subprocess.Popen(
-                [sys.executable, "-I", "-S", "-c", END_TOGETHER, str(os.getpid()), *command],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=self.errors,
-                env=variables,
-                # Ctrl-C is for the caller, who cancels the calls.
-                start_new_session=True,
-            )
+            self.process = _program.start(command, stdout=subprocess.PIPE, stderr=self.errors, env=variables)
             self.lines, self.has_unconfirmed = 0, False
             threading.Thread(target=self._read, args=(self.process,), name="mesh-results", daemon=True).start()
         return self.process
@@ -498,8 +556,8 @@ class Engine:
             self._prepare_again(group, calls, more)
             return
         if line.get("status") == _worker.NOT_LOADED:
-            for call in calls:
-                _settle(call, error=group.function.load_error(results))
+            # This program has loaded the same modules, with its files.
+            group.needy += calls
             return
         kinds = [outcome[0][0] for outcome in results]
         if not {"again", "aside"}.intersection(kinds):
@@ -519,20 +577,20 @@ class Engine:
             notes().note_results(key, name, keys)
         if succeeded and any(firsts) and "unconfirmed" not in line:
             notes().note_results(unconfirmed(key), name, firsts)
-        needy = []
+        staying = []
         for call, outcome, kind in zip(calls, results, kinds):
             if kind == "again":
                 call.is_unique = True
                 group.waiting.appendleft(call)
             elif kind == "aside":
                 notes().note(f"aside {key}", outcome[0][1])
-                needy.append(call)
+                staying.append(call)
             else:
                 self._settle_result(group, call, outcome)
         for call, outcome in group.sample.take_vouched(key):
             self._settle_result(group, call, outcome)
-        if needy:
-            self._start(group.function, needy)
+        if staying:
+            self._start(group.function, staying)
 
     def _prepare_again(self, group: Group, calls: List[Call], modules: Iterable[str]) -> None:
         """Continues with a function that has more modules, or whose environment is stored again."""
@@ -571,7 +629,10 @@ class Engine:
         result, call.streams, effects, drawn = found
         call.has_drawn = drawn not in ("", "unknown")
         try:
-            problems = Delivery(call.directory, call.batch.written).deliver(effects) if effects else ""
+            delivery = Delivery(call.origin.directory, call.written)
+            if effects and Needs(group.function, call.item, delivery).has_any(result, call.streams[1], effects):
+                return group.needy.append(call)
+            problems = delivery.deliver(effects)
             failure = f"the files of {call.item.label} do not fit those of this machine:\n{problems}"
             if problems and (call.batch.is_awaited or result[0] != "value"):
                 # Nobody may ask for the result, or it is another error.

@@ -28,7 +28,7 @@ SELDOM = frozenset({"test", "idlelib", "turtledemo", "lib2to3", "ensurepip", "tk
 LOADER_DIRECTORIES = re.compile(r"(/usr)?/lib(64)?(/[^/]+-linux-[^/]+)?")
 
 #: Modules of this package that the worker imports.
-RUNTIME = ("__init__.py", "_chance.py", "_effects.py", "_encoding.py", "_preparation.py", "_recognition.py", "_stand_in.py", "_thunk.py", "_values.py", "_variables.py", "_warm.py", "_worker.py")
+RUNTIME = ("__init__.py", "_chance.py", "_effects.py", "_encoding.py", "_preparation.py", "_proc.py", "_recognition.py", "_stand_in.py", "_thunk.py", "_values.py", "_variables.py", "_warm.py", "_worker.py")
 
 
 class Environment(NamedTuple):
@@ -97,7 +97,7 @@ def _compile(directory: str, target: str) -> None:
     script = os.path.join(os.path.dirname(__file__), "_compile.py")
     flags = ["-O"] * sys.flags.optimize
     environment = {**os.environ, "PYTHONHASHSEED": "0"}
-    subprocess.run([sys.executable, *flags, "-S", "-B", script, directory, target], env=environment, check=True)
+    subprocess.run([sys.executable, *flags, "-Wignore", "-S", "-B", script, directory, target], env=environment, check=True)
 
 
 def _libraries(libraries: Sequence[str] = (), program: str = "") -> Set[str]:

@@ -255,8 +255,7 @@ class TravelFunction:
     def load_error(self, chain: Sequence[Any]) -> Error:
         """Returns an error for a function that could not be loaded, with the traceback as its cause."""
         name = getattr(self.function, "__qualname__", repr(self.function))
-        text = f"{name} cannot be loaded in the sandbox: {chain[-1][1].strip()}"
-        error = Error(f"{text}\nModules find no data files there: pass these to the function as mesh.File.")
+        error = Error(f"{name} cannot be loaded in another process: {chain[-1][1].strip()}")
         error.__cause__ = RemoteTraceback(f"\n{self._traceback(chain)}")
         return error
 

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
-from typing import Dict, List, Sequence, Tuple
+from typing import Any, Dict, List, Sequence, Tuple
 
 from ._values import Error
 
@@ -22,6 +22,16 @@ NAMES_MAX = 500
 
 #: Exit status for something that does not exist.
 NOT_FOUND = 66
+
+#: Program that starts another one, which ends when the process with the given number does, even after `kill -9`. The
+#: engine's thread starts it, and lives as long as its process.
+END_TOGETHER = """
+import ctypes, os, signal, sys
+PR_SET_PDEATHSIG = 1
+ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGTERM)
+if os.getppid() == int(sys.argv[1]):
+    os.execv(sys.argv[2], sys.argv[2:])
+"""
 
 #: Temporary homes, by the process that created each and the home that it replaces.
 _substitutes: Dict[Tuple[int, str], str] = {}
@@ -92,6 +102,13 @@ def call(arguments: Sequence[str], text: str = "") -> "subprocess.CompletedProce
     """Runs a command of mesh, and returns its output."""
     words = [program(), *arguments]
     return subprocess.run(words, input=text.encode(), env=variables(), capture_output=True, check=False)
+
+
+def start(words: Sequence[str], **options: Any) -> "subprocess.Popen[bytes]":
+    """Starts a program that reads a pipe, and that ends with this one."""
+    words = [sys.executable, "-I", "-S", "-c", END_TOGETHER, str(os.getpid()), *words]
+    # Ctrl-C is for the caller, who cancels the calls.
+    return subprocess.Popen(words, stdin=subprocess.PIPE, start_new_session=True, **options)
 
 
 def output_of(arguments: Sequence[str], text: str = "") -> str:

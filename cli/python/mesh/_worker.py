@@ -27,8 +27,10 @@ import os
 import types
 from _signal import SIGKILL  # `signal` would import `enum` for each chunk.
 
-from mesh import _effects, _stand_in, _variables, _warm
+from mesh import _effects, _proc, _stand_in, _variables, _warm
 from mesh._chance import Chance, has_unwatched_code
+from mesh._encoding import DELETED, Decoder, Encoder, Policy, dumps, reconciled
+from mesh._values import Error, File
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -60,6 +62,9 @@ VARIABLE = "$"
 #: Size of results up to which standard output is certain to have space for them, in bytes.
 STDOUT_BYTES = 15 << 20
 
+#: Precedes the outcomes in the output of `_xargs_worker`.
+OUTCOMES = b"\0mesh: outcomes\0"
+
 #: Outcome of a call that has to be repeated in a unique run.
 AGAIN = (("again",), (b"", b""), [], "")
 
@@ -75,25 +80,39 @@ class MissingModules:
             self.names[name] = None
 
 
+def unnamed_file(name: str) -> int:
+    """Opens a file of the sandbox that no call can find."""
+    file = os.open(f"/tmp/{name}", os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
+    os.unlink(f"/tmp/{name}")
+    return file
+
+
 class Streams:
     """Separates what each call prints, also from other processes that it starts, and its result."""
 
-    def __init__(self) -> None:
+    def __init__(self, create: Callable[[str], int]) -> None:
         self.stdout = os.dup(1)
         self.files = []
         for number in (1, 2, None):
-            path = f"/tmp/.mesh-stream-{number}"
-            file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
-            os.unlink(path)
+            file = create(f".mesh-stream-{number}")
             if number is not None:
                 os.dup2(file, number)
             self.files.append(file)
 
-    def write_result(self, content: bytes) -> None:
-        """Writes the result of the call."""
-        rest = memoryview(content)
-        while rest:
-            rest = rest[os.write(self.files[2], rest) :]
+    def fork(self, call: Callable[[], Any]) -> int:
+        """Runs a call in its own process, which writes the result. Returns the status of that process."""
+        child = os.fork()
+        if child:
+            return os.waitpid(child, 0)[1]
+        try:
+            rest = memoryview(dumps(call()))
+            while rest:
+                rest = rest[os.write(self.files[2], rest) :]
+            os._exit(0)
+        except BaseException as error:
+            sys.excepthook(type(error), error, error.__traceback__)
+        finally:
+            os._exit(1)
 
     def take(self) -> Tuple[bytes, bytes, bytes]:
         """Returns what was written since the last call: standard output, standard error and the result."""
@@ -108,6 +127,7 @@ class Streams:
             taken.append(b"".join(parts))
             if size:
                 os.ftruncate(file, 0)
+                os.lseek(file, 0, os.SEEK_SET)
         return taken[0], taken[1], taken[2]
 
 
@@ -150,7 +170,6 @@ def end_others(is_shared: bool) -> None:
 
 def refusing(module: str) -> types.ModuleType:
     """Returns a module in place of one that starts calls. Programs can import its functions, but not call them."""
-    from mesh._values import Error
 
     def find(name: str) -> Any:
         if name.startswith("_"):
@@ -212,61 +231,35 @@ def preload(modules: List[Tuple[str, Tuple[str, ...]]]) -> None:
             continue
 
 
-def main() -> None:
-    """Runs the items, and ends the process."""
-    shares_processes = has_neighbours()
-    streams, engine = Streams(), _warm.Engine()
-    missing = MissingModules()
-    chance, is_unique = Chance(), os.path.exists(UNIQUE)
-    is_declared = os.path.exists(DECLARED)
-    _variables.watch(lambda name: missing.names.setdefault(VARIABLE + name))
-    os.mkdir(_effects.HOME)
-    os.mkdir(_effects.WORK)
-    os.chdir(_effects.WORK)
-    sites = sorted(os.listdir(SITE)) if os.path.isdir(SITE) else []
-    sys.path[:] = [MODULES, *sys.path[1:], *(f"{SITE}/{name}" for name in sites)]
-    sys.meta_path.append(missing)
-    # As functions from __main__ do not belong to this program.
-    from mesh import _values
-    from mesh._encoding import DELETED, Decoder, Encoder, Policy, dumps, reconciled
+def ended(status: int) -> Tuple[str, str]:
+    """Returns the result of a call whose process has ended without one."""
+    if os.WIFSIGNALED(status):
+        return ("end", f"signal {os.WTERMSIG(status)} ended its process")
+    return ("end", f"its process exited with status {os.WEXITSTATUS(status)}, without a result")
 
-    for module in ("mesh._calls", "mesh._commands"):
-        sys.modules[module] = refusing(module)
 
-    def file(name: str, file_name: str) -> Any:
-        return _values.File(f"{FILES}/{name}/{file_name}")
+class Function:
+    """The function of a chunk."""
 
-    def end(status: int, results: Any) -> None:
-        output = dumps((sorted(missing.names), results))
-        if status == RAISED and len(output) > STDOUT_BYTES:
-            end(0, [AGAIN] * len(results))
-        if status == 0:
-            with open(RESULT, "wb") as target:
-                target.write(output)
-        else:
-            with os.fdopen(streams.stdout, "wb") as target:
-                target.write(output)
-        # Threads and handlers of modules have no part in the result.
-        os._exit(status)
+    def __init__(self, chance: Chance, path_of: Callable[[str, str], str], aside: Optional[bytes]) -> None:
+        """`path_of` finds a `mesh.File`. `aside` has the values of modules that do not leave the caller's machine."""
+        self.chance, self.aside = chance, aside
+        self.file = lambda *names: File(path_of(*names))
+        #: Numbers of those values for which the modules have stand-ins.
+        self.stand_ins: List[int] = []
+        self.decoder = Decoder(file=self.file, aside=self._aside)
 
-    modules, items, _occurrences = Items(engine).load()
-    stand_ins: List[int] = []
-
-    def aside(number: int) -> Any:
-        if os.path.exists(ASIDE):
-            with open(ASIDE, "rb") as source:
-                return Decoder(file=file).decode(pickle.load(source)[number])
-        stand_ins.append(number)
+    def _aside(self, number: int) -> Any:
+        if self.aside is not None:
+            return Decoder(file=self.file).decode(pickle.loads(self.aside)[number])
+        self.stand_ins.append(number)
         return _stand_in.MeshStandIn(number)
 
-    def needing(numbers: List[int]) -> Any:
-        """Returns the outcome of a call that needs one of these values, which have stayed with the caller."""
-        return (("aside", sorted(set(numbers))), (b"", b""), [], "")
-
-    decoder = Decoder(file=file, aside=aside)
-    try:
-        with open(FUNCTION, "rb") as source:
-            changes, rest = pickle.load(source)
+    def load(self, content: bytes, modules: List[str]) -> None:
+        """Applies the caller's changes to its modules, decodes the function, and imports the modules of the items."""
+        for module in ("mesh._calls", "mesh._commands"):
+            sys.modules[module] = refusing(module)
+        decoder, (changes, rest) = self.decoder, pickle.loads(content)
         changes = decoder.decode(changes)
         copies = set(map(id, decoder.objects))
         for path, value in changes:
@@ -286,38 +279,90 @@ def main() -> None:
             del _stand_in.used[uses:]
             if value is not old:
                 setattr(place, name, value)
-        first, function, *_ = decoder.decode(rest)
+        first, self.function, *_ = decoder.decode(rest)
         for item in decoder.objects:
             # There pickle looks for it, and so `multiprocessing` does.
             if isinstance(item, (type, types.FunctionType)) and item.__module__ == "__main__":
                 setattr(sys.modules["__main__"], item.__qualname__, item)
+        preload([*first, *((name, ()) for name in modules)])
+
+    def chain(self, error: BaseException) -> List[Any]:
+        """Describes an exception of the function."""
+        return chain(error, {id(code): number for number, code in enumerate(self.decoder.codes)})
+
+    def call(self, item: Any, seeds_shared: bool) -> Tuple[Any, str]:
+        """Returns the description of the result of a call, and how it depends on chance."""
+        own, known = os.getpid(), self.decoder.objects
+        try:
+            arguments, named = Decoder(known=known, file=self.file).decode(item)
+            self.chance.begin(seeds_shared)
+            value = self.function(*arguments, **named)
+            result: Any = ("value", dumps(Encoder(Policy(), known=known).encode(value)))
+        except BaseException as error:
+            try:
+                content = dumps(Encoder(Policy(), known=known).encode(error))
+            except Exception:
+                content = dumps(None)
+            result = ("error", content, self.chain(error))
+        if os.getpid() != own:
+            os._exit(0)
+        return result, self.chance.end() or ("unknown" if self.chance.has_started_program else "")
+
+
+def main() -> None:
+    """Runs the items, and ends the process."""
+    shares_processes = has_neighbours()
+    streams, engine = Streams(unnamed_file), _warm.Engine()
+    missing = MissingModules()
+    chance, is_unique = Chance(), os.path.exists(UNIQUE)
+    is_declared = os.path.exists(DECLARED)
+    _variables.watch(lambda name: missing.names.setdefault(VARIABLE + name))
+    os.mkdir(_effects.HOME)
+    os.mkdir(_effects.WORK)
+    os.chdir(_effects.WORK)
+    sites = sorted(os.listdir(SITE)) if os.path.isdir(SITE) else []
+    sys.path[:] = [MODULES, *sys.path[1:], *(f"{SITE}/{name}" for name in sites)]
+    sys.meta_path.append(missing)
+    if len(sites) > 1:
+        _proc.provide()
+
+    def end(status: int, results: Any) -> None:
+        output = dumps((sorted(missing.names), results))
+        if status == RAISED and len(output) > STDOUT_BYTES:
+            end(0, [AGAIN] * len(results))
+        if status == 0:
+            with open(RESULT, "wb") as target:
+                target.write(output)
+        else:
+            with os.fdopen(streams.stdout, "wb") as target:
+                target.write(output)
+        # Threads and handlers of modules have no part in the result.
+        os._exit(status)
+
+    modules, items, _occurrences = Items(engine).load()
+    aside = engine.read(ASIDE) if os.path.exists(ASIDE) else None
+    function = Function(chance, lambda *names: os.path.join(FILES, *names), aside)
+    stand_ins = function.stand_ins
+
+    def needing(numbers: List[int]) -> Any:
+        """Returns the outcome of a call that needs one of these values, which have stayed with the caller."""
+        return (("aside", sorted(set(numbers))), (b"", b""), [], "")
+
+    try:
+        with open(FUNCTION, "rb") as source:
+            function.load(source.read(), modules)
     except BaseException as error:
         if stand_ins:
             end(0, [needing(_stand_in.used or stand_ins)] * len(items))
-        end(NOT_LOADED, chain(error, {id(code): number for number, code in enumerate(decoder.codes)}))
-    preload([*first, *((name, ()) for name in modules)])
+        end(NOT_LOADED, function.chain(error))
     if len(sites) > 1:
         # Packages may have extension modules, whose buffers only the C library can flush.
         preload([("ctypes", ())])
-    codes = {id(code): number for number, code in enumerate(decoder.codes)}
 
     def call(item: Any, seeds_shared: bool) -> Any:
-        """Returns the description of the result of a call."""
-        try:
-            arguments, named = Decoder(known=decoder.objects, file=file).decode(item)
-            chance.begin(seeds_shared)
-            value = function(*arguments, **named)
-            return ("value", dumps(Encoder(Policy(), known=decoder.objects).encode(value)))
-        except BaseException as error:
-            try:
-                content = dumps(Encoder(Policy(), known=decoder.objects).encode(error))
-            except Exception:
-                content = dumps(None)
-            return ("error", content, chain(error, codes))
-
-    def call_and_report(item: Any, seeds_shared: bool) -> None:
-        """Runs a call in its own process, and writes what only this process knows about it."""
-        own, accesses = os.getpid(), _effects.Accesses()
+        """Runs a call, and returns what only its process knows about it."""
+        engine.close()
+        accesses = _effects.Accesses()
 
         def on_event(event: str, arguments: Tuple[Any, ...]) -> None:
             accesses.on_event(event, arguments)
@@ -326,48 +371,36 @@ def main() -> None:
         os.chdir(files.directory)
         accesses.watch_lookups()
         sys.addaudithook(on_event)
-        result = call(item, seeds_shared)
-        if os.getpid() != own:
-            return
-        drawn = chance.end() or ("unknown" if chance.has_started_program else "")
+        result, drawn = function.call(item, seeds_shared)
         files.flush(accesses)
         # Functions of C that reject a stand-in only name its type.
         is_rejected = result[0] == "error" and _stand_in.MeshStandIn.__name__ in repr(result[2])
         needed = _stand_in.used or (stand_ins if is_rejected else [])
-        report = (result, accesses.uses, (list(accesses.missed), list(accesses.patterns)), drawn, needed)
-        streams.write_result(dumps((sorted(missing.names), "cloudpickle" in sys.modules, report)))
+        is_unseen = accesses.has_started or bool(drawn) and has_unwatched_code()
+        report = (result, accesses.end(result[0] == "error"), is_unseen, drawn, needed)
+        return sorted(missing.names), "cloudpickle" in sys.modules, report
 
     def run(item: Any, seeds_shared: bool) -> Any:
         """Returns the outcome of a call."""
-        child = os.fork()
-        if child == 0:
-            try:
-                engine.close()
-                call_and_report(item, seeds_shared)
-            except BaseException as error:
-                sys.excepthook(type(error), error, error.__traceback__)
-                os._exit(1)
-            os._exit(0)
-        status = os.waitpid(child, 0)[1]
+        status = streams.fork(lambda: call(item, seeds_shared))
         # First ends processes that could still print.
         end_others(shares_processes)
         *printed, content = streams.take()
-        uses, missed, drawn, needed = {}, ([], []), "", []
+        accesses, is_unseen, drawn, needed = ({}, [], []), True, "", []
         if status == 0 and content:
-            names, needs_cloudpickle, (result, uses, missed, drawn, needed) = pickle.loads(content)
+            names, needs_cloudpickle, (result, accesses, is_unseen, drawn, needed) = pickle.loads(content)
             if needs_cloudpickle:
                 # Otherwise, each call would import it for its result.
                 preload([("cloudpickle", ("cloudpickle",))])
             missing.names.update(dict.fromkeys(names))
-        elif os.WIFSIGNALED(status):
-            result = ("end", f"signal {os.WTERMSIG(status)} ended its process")
         else:
-            result = ("end", f"its process exited with status {os.WEXITSTATUS(status)}, without a result")
-        effects = files.take(uses, *missed)
+            result = ended(status)
+        effects = files.take(*accesses)
         if needed:
             return needing(needed)
         # The files of a process that died may be incomplete.
-        return (result, tuple(printed), [] if result[0] == "end" else effects, "shared" if seeds_shared else drawn)
+        effects = ([] if result[0] == "end" else effects) + [("unseen", _effects.WORK)] * is_unseen
+        return (result, tuple(printed), effects, "shared" if seeds_shared else drawn)
 
     if not (is_unique or is_declared) and has_unwatched_code():
         end(0, [AGAIN] * len(items))

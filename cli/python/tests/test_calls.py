@@ -428,7 +428,9 @@ def test_a_module_that_cannot_be_loaded_has_its_traceback(tmp_path, monkeypatch)
     (tmp_path / "with_data.py").write_text("TEXT = open(__file__[:-12] + 'data.txt').read()\n")
     monkeypatch.syspath_prepend(str(tmp_path))
     module = importlib.import_module("with_data")
-    with pytest.raises(mesh.Error, match="No such file.*\n.*mesh.File") as caught:
+    assert list(mesh.map(lambda _: module.TEXT, [0])) == ["text"]
+    (tmp_path / "data.txt").unlink()
+    with pytest.raises(mesh.Error, match="cannot be loaded.*No such file") as caught:
         list(mesh.map(lambda _: module.TEXT, [0]))
     assert f'File "{module.__file__}", line 1, in <module>' in str(caught.value.__cause__)
 

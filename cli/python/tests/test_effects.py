@@ -1,4 +1,4 @@
-"""The files and the output of a function arrive, or the call fails and names the file."""
+"""The files and the output of a function arrive as those of a direct call."""
 
 import importlib
 import os
@@ -51,14 +51,13 @@ def test_files_of_programs_and_of_failed_calls_arrive():
     assert Path("unclosed").read_text() == "buffered"
 
 
-def test_only_unchanged_files_of_earlier_calls_are_replaced():
+def test_files_are_replaced():
     for text in ("one", "two"):
         next(mesh.map(save, ["out"], [text]))
         assert Path("out").read_text() == text
     Path("out").write_text("edited")
-    with pytest.raises(mesh.Error, match="project/out exists with other content"):
-        next(mesh.map(save, ["out"], ["three"]))
-    assert Path("out").read_text() == "edited"
+    next(mesh.map(save, ["out"], ["three"]))
+    assert Path("out").read_text() == "three"
 
 
 def append(name):
@@ -78,19 +77,21 @@ def clear(name):
     shutil.rmtree(os.path.dirname(os.path.abspath(name)) + "/directory", ignore_errors=True)
 
 
-@pytest.mark.parametrize("function", [append, accumulate, remove, clear])
-def test_a_change_of_a_file_that_the_function_cannot_see_is_an_error(function):
-    list(mesh.map(save, ["kept", "directory/kept"], ["old"] * 2))
-    with pytest.raises(mesh.Error, match="project/(kept|directory) "):
-        next(mesh.map(function, ["kept"]))
-    assert Path("kept").read_text() == Path("directory/kept").read_text() == "old"
+@pytest.mark.parametrize(
+    "function, expected",
+    [(append, ["oldold", "old"]), (accumulate, ["oldnew", "old"]), (remove, [False, "old"]), (clear, ["old", False])],
+)
+def test_an_existing_file_is_changed_once(function, expected):
+    names = ["kept", "directory/kept"]
+    list(mesh.map(save, names, ["old"] * 2))
+    next(mesh.map(function, ["kept"]))
+    assert [os.path.exists(name) and Path(name).read_text() for name in names] == expected
 
 
-def test_a_file_that_a_function_misses_is_named():
+def test_a_function_finds_a_file_by_each_name():
     Path("input").touch()
-    for name in "input", os.path.abspath("input"):
-        with pytest.raises(mesh.Error, match="project/input exists here"):
-            next(mesh.map(lambda name: os.path.exists(name), [name]))
+    for name in "input", os.path.abspath("input"), "/etc/passwd":
+        assert next(mesh.map(os.path.exists, [name]))
 
 
 def test_a_log_that_a_module_has_opened_gets_the_lines_of_all_calls(monkeypatch):

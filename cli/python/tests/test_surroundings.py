@@ -1,4 +1,4 @@
-"""A function sees the variables, the time zone and the files of its caller, or the caller gets an error."""
+"""A function sees the variables, the time zone and the files of its caller."""
 
 import datetime
 import glob
@@ -54,20 +54,18 @@ def test_a_zone_that_a_function_chooses_is_never_taken_for_utc():
         return time.localtime(0).tm_hour
 
     assert list(mesh.map(hour, ["JST-9", "UTC"])) == [9, 0]
-    with pytest.raises(mesh.Error, match="Asia/Tokyo"):
-        next(mesh.map(hour, ["Asia/Tokyo"]))
+    assert next(mesh.map(hour, ["Asia/Tokyo"])) == 9
 
 
 @pytest.mark.parametrize(
     "search", [lambda it: glob.glob(f"{it}/*.csv"), lambda it: list(Path().rglob("*.csv")), lambda it: os.listdir()]
 )
-def test_a_listing_that_misses_a_file_is_an_error(search, tmp_path, monkeypatch):
+def test_a_listing_has_the_files_of_the_caller(search, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     assert next(mesh.map(search, ["data"])) == []
     Path("data").mkdir()
     Path("data/a.csv").touch()
-    with pytest.raises(mesh.Error, match="missed in its listing|exists here"):
-        next(mesh.map(search, ["data"]))
+    assert next(mesh.map(search, ["data"])) == search("data")
 
 
 def test_looks_that_change_nothing_are_no_error(tmp_path, monkeypatch):

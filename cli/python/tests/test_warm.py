@@ -1,7 +1,9 @@
 """Calls that nobody remembers share their interpreters, and nothing else."""
 
 import os
+import subprocess
 import sys
+from pathlib import Path
 
 import mesh
 import pytest
@@ -48,6 +50,26 @@ def test_each_member_imports_once(heavy, members, monkeypatch):
     monkeypatch.setenv("MESH_HOME", members.homes[0])
     with members.doing_all_work():
         assert len({it[0] for it in one_by_one(range(12))}) <= 4
+
+
+READER = """
+import mesh, os
+print(*mesh.map(lambda name: (open(name).read(), os.uname().nodename == "mesh"), ["input", "closed"]))
+"""
+
+
+def test_a_member_gets_a_file_unless_it_is_private(members, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("input").write_text("one")
+    Path("closed").write_text("canary-in-a-file")
+    for name, mode in ("input", 0o644), ("closed", 0o600):
+        os.chmod(name, mode)
+    variables = {"MESH": mesh._program.program(), "MESH_HOME": members.homes[0], "MESH_REMOTE_ONLY": "1"}
+    variables["PYTHONPATH"] = str(Path(mesh.__file__).parents[1])
+    done = subprocess.run([sys.executable, "-c", READER], env=variables, capture_output=True, text=True, check=False)
+    assert done.stdout == "('one', True) ('canary-in-a-file', False)\n", done.stderr
+    assert "closed" in done.stderr
+    assert subprocess.call(["grep", "-rqs", "canary-in-a-file", *members.homes[1:]]) != 0
 
 
 def test_an_interpreter_outlasts_errors_crashes_and_large_results():
