@@ -31,7 +31,7 @@ def compile_tree(directory: str, target: str) -> None:
             _imp._fix_co_filename(code, target + path[len(directory) :])  # type: ignore[attr-defined]
             compiled = importlib.util.cache_from_source(path)
             os.makedirs(os.path.dirname(compiled), exist_ok=True)
-            # Never written in place: the file may be a link to that of the installation.
+            # The copy of an installed one may be read-only.
             if os.path.exists(compiled):
                 os.unlink(compiled)
             with open(compiled, "xb") as file:

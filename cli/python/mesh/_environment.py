@@ -70,26 +70,20 @@ def _fingerprint(paths: Iterable[str]) -> str:
 
 def _copy(source: str, target: str) -> None:
     """Copies a file or directory. Links become what they point to."""
+    # A hard link would change the status of the original, which a running test takes for a change of its inputs.
     os.makedirs(os.path.dirname(target), exist_ok=True)
     if os.path.isdir(source):
 
         def ignore(directory: str, names: List[str]) -> List[str]:
             return [name for name in names if not os.path.exists(os.path.join(directory, name))]
 
-        shutil.copytree(source, target, ignore=ignore, copy_function=_copy_file)
+        shutil.copytree(source, target, ignore=ignore, copy_function=shutil.copy2)
     else:
-        _copy_file(source, target)
-
-
-def _copy_file(source: str, target: str) -> None:
-    try:
-        os.link(os.path.realpath(source), target)
-    except OSError:
         shutil.copy2(source, target)
 
 
 def _staging() -> "tempfile.TemporaryDirectory[str]":
-    # On the file system of the store, where links are possible.
+    # On the file system of the store, because /tmp may be small.
     return tempfile.TemporaryDirectory(prefix="python-", dir=_program.home())
 
 
@@ -173,9 +167,6 @@ def _open_up(directory: str) -> None:
         os.chmod(current, 0o755)
         for path in (os.path.join(current, name) for name in names):
             if _disclosure.is_closed(path):
-                # It may be a link to the file of the installation.
-                shutil.copy2(path, f"{path}.mesh")
-                os.replace(f"{path}.mesh", path)
                 os.chmod(path, os.stat(path).st_mode | 0o044)
 
 
