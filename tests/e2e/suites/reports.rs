@@ -127,7 +127,7 @@ fn coverage_is_that_of_the_whole_suite() {
     project.edit("cd own; echo 'addopts = --cov=lib --cov-report=xml' >> pytest.ini; printf '[report]\\nfail_under = 100\\n' > .coveragerc");
     let steps = [
         ("-j1", 2, ":"),
-        ("", 0, "echo '# more' >> own/test_a.py"),
+        ("", 0, "sed -i 's/lib.a()/assert &/' own/test_a.py"),
         ("", 1, ":"),
         ("--retries 1", 2, ":"),
     ];

@@ -37,7 +37,7 @@ SUITES = {
     "itsdangerous": ("src tests", "tests", "freezegun"),
     "sqlparse": ("sqlparse tests", "tests", ""),
     "h11": ("h11", "h11", ""),
-    "blinker": ("src tests", "tests", "pytest-asyncio"),
+    "blinker": ("src tests", "tests", "pytest-asyncio==1.2.0"),
     "networkx": (GRAPHS, GRAPHS, "numpy scipy"),
     "more-itertools": ("more_itertools", "tests", ""),
     "sympy": ("sympy/combinatorics", "sympy/combinatorics", "hypothesis"),
