@@ -116,7 +116,7 @@ impl Elsewhere {
 
     /// Adds the files that the command for these items has used.
     pub(crate) fn learn_from(&self, board: &Board, items: &Items, end: &RecordedEnd) {
-        let of_tests = end.sections.iter().flatten().map(|it| it.footprint(&self.store));
+        let of_tests = end.sections.iter().flatten().map(|it| it.apart()[1].footprint(&self.store));
         for footprint in end.footprint.iter().cloned().chain(of_tests) {
             self.learn(board, items, footprint);
         }

@@ -6,10 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::fact::{Fact, Facts};
-
-/// A fingerprint, and the first step of its section that has used that code.
-pub(crate) type CodeUse = (u64, u32);
+use super::fact::{CodeUse, Fact, Facts};
 
 /// The code that one section has used.
 #[derive(Debug, Default)]

@@ -7,7 +7,6 @@ use mesh_protocol::name::Digest;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::code::CodeUse;
 use super::ground::Finding;
 use super::nondeterminism::Code;
 
@@ -151,13 +150,16 @@ pub(crate) enum Fact {
     Finding(Finding),
     /// A test has left a file with this content, or has removed it.
     Left(PathBuf, Option<Digest>),
-    /// A test driver has seen these uses of the [code](super::code) in a source.
+    /// A test driver has seen these uses of the code in a source.
     Code(PathBuf, Vec<CodeUse>),
     /// It has reported all such uses of its section.
     Followed,
     /// The sources at or below this path were used in other ways too.
     Inspected(PathBuf),
 }
+
+/// A fingerprint, and the first step of its section that has used that code.
+pub(crate) type CodeUse = (u64, u32);
 
 /// The facts about one run, or about a section of it.
 pub(crate) type Facts = BTreeSet<Fact>;

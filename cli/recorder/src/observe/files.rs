@@ -16,8 +16,7 @@ use super::needs::Needs;
 use super::own::Own;
 use super::replacing::Replaced;
 use super::supply::Supply;
-use crate::model::code::CodeUse;
-use crate::model::fact::{Fact, Facts};
+use crate::model::fact::{CodeUse, Fact, Facts};
 use crate::model::listing::{DIRECTORY, Entries, FILE, Names, digest_of, entries_of};
 
 use crate::model::observation::{Access, Contents, Observation, Status};

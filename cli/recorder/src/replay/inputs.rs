@@ -57,12 +57,19 @@ impl Inputs {
         self.0
     }
 
+    /// Returns the first section and the own one, each by itself. Many tests share the first, which is the larger one.
+    pub fn apart(&self) -> [Self; 2] {
+        self.0.map(|part| Self([part; 2]))
+    }
+
+    fn read(&self, store: &Store) -> impl Iterator<Item = Observed> {
+        self.0.chunk_by(Digest::eq).filter_map(|part| read_observed(store, part[0]))
+    }
+
     /// Returns the variables for which the test has looked, and the files that its own section has written.
     pub fn traces(&self, store: &Store) -> Traces {
         let mut traces = Traces::default();
-        for (at, observed) in
-            self.0.iter().filter_map(|part| read_observed(store, *part)).enumerate()
-        {
+        for (at, observed) in self.read(store).enumerate() {
             for fact in observed.facts {
                 match fact {
                     Fact::Variable(name) => _ = traces.missed.insert(name),
@@ -78,8 +85,7 @@ impl Inputs {
 
     /// Returns the paths that another member needs to run the test.
     pub fn footprint(&self, store: &Store) -> Footprint {
-        let seen =
-            self.0.iter().filter_map(|part| read_observed(store, *part)).flat_map(|it| it.seen);
+        let seen = self.read(store).flat_map(|it| it.seen);
         seen.map(|(path, seen)| (path.into(), seen.use_made())).collect()
     }
 }

@@ -104,7 +104,7 @@ impl Run<'_> {
         let earlier = due
             .iter()
             .filter_map(|at: &usize| record.runs.get(&tests[*at].name)?.inputs.clone().ok());
-        for inputs in earlier.collect::<BTreeSet<_>>() {
+        for inputs in earlier.flat_map(|it| it.apart()).collect::<BTreeSet<_>>() {
             self.pool.expect(|| inputs.footprint(self.store));
         }
         if !run.suite.kind.is_divisible() && !due.is_empty() {

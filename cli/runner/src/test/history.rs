@@ -119,7 +119,9 @@ pub fn forget(store: &Store, path: &Path) -> Result<usize, BuildError> {
             let is_read = |(file, used): (&std::path::PathBuf, &Use)| {
                 *used == Use::Read && file.starts_with(path)
             };
-            *known.entry(*inputs).or_insert_with(|| inputs.footprint(store).iter().any(is_read))
+            inputs.apart().iter().any(|it| {
+                *known.entry(*it).or_insert_with(|| it.footprint(store).iter().any(is_read))
+            })
         };
         let runs = record.runs.iter().chain(record.earlier.iter().flat_map(|state| &state.runs));
         let named = runs.filter(|(_, run)| run.inputs.as_ref().is_ok_and(&mut reads_it));

@@ -259,10 +259,12 @@ impl Record {
         let mut known = BTreeMap::new();
         for (_, run) in self.runs.iter_mut().filter(|(name, _)| self.ran.contains(*name)) {
             let Ok(inputs) = run.inputs else { continue };
-            run.session.clone_from(known.entry(inputs).or_insert_with(|| {
-                let read = inputs.traces(store).missed.into_iter().filter(|it| is_of_session(it));
-                read.map(|name| (name.clone(), self.session.get(&name).cloned())).collect()
-            }));
+            let read = inputs.apart().into_iter().flat_map(|part| {
+                let names = || part.traces(store).missed.into_iter().filter(|it| is_of_session(it));
+                known.entry(part).or_insert_with(|| Vec::from_iter(names())).clone()
+            });
+            run.session =
+                read.map(|name| (name.clone(), self.session.get(&name).cloned())).collect();
         }
     }
 

@@ -31,13 +31,18 @@ impl WithheldVariables {
 
     /// Returns true if a run with these inputs has looked for one of them. Its verdict then does not count.
     pub(super) fn are_missed(&mut self, store: &Store, inputs: &Inputs) -> bool {
-        !self.all.is_empty()
-            && *self.known.entry(*inputs).or_insert_with(|| {
-                let missed = inputs.traces(store).missed.into_iter().map(OsString::from);
+        if self.all.is_empty() {
+            return false;
+        }
+        let has_missed = |part: Inputs| {
+            *self.known.entry(part).or_insert_with(|| {
+                let missed = part.traces(store).missed.into_iter().map(OsString::from);
                 let missed = Vec::from_iter(missed.filter(|name| self.all.contains_key(name)));
                 self.read.extend(missed.iter().cloned());
                 !missed.is_empty()
             })
+        };
+        inputs.apart().map(has_missed).contains(&true)
     }
 
     /// Returns the same for any section of a command.
@@ -72,7 +77,8 @@ impl Run<'_> {
             }
             let mut writers = BTreeMap::<PathBuf, (usize, bool)>::new();
             for ((inputs, _), has_run) in processes {
-                for file in inputs.traces(self.store).written {
+                let [_, own] = inputs.apart();
+                for file in own.traces(self.store).written {
                     let (count, is_new) = writers.entry(file).or_default();
                     (*count, *is_new) = (*count + 1, *is_new || has_run);
                 }
