@@ -1,4 +1,4 @@
-//! What a runner shows besides failures: its warnings, and the output of passing tests if that is not captured.
+//! Remarks of a runner besides failures: its warnings, and the output of passing tests if that is not captured.
 //!
 //! Both are part of a verdict, so a reused test shows them again.
 
