@@ -71,12 +71,15 @@ class Played:
     """What a player presents, from ffmpeg's decoders. Times count from the first frame."""
 
     def __init__(self, film):
-        _, said = ffmpeg(f"-copyts -i {film} -map 0:v:0 -vf settb=AVTB,showinfo -fps_mode passthrough -f null -")
-        frames = re.findall(r" pts: *(-?\d+) .*? s:(\S+) (?s:.*?)mean:\[(\d+)", said)
+        # On standard error, the messages of other threads land within the line of a frame.
+        filters = "settb=AVTB,showinfo=checksum=0,signalstats,metadata=print:lavfi.signalstats.YAVG:file=-"
+        listing, said = ffmpeg(f"-copyts -i {film} -map 0:v:0 -vf {filters} -fps_mode passthrough -f null -")
+        frames = re.findall(rb" pts:(-?\d+) .*\n.*YAVG=(\S+)", listing)
         start = int(frames[0][0]) / 1e6
         # In a program stream, ffmpeg guesses most times, and some go backwards.
         self.times = list(itertools.accumulate((int(it[0]) / 1e6 - start for it in frames), max))
-        self.sizes, self.brightness = {it[1] for it in frames}, [int(it[2]) for it in frames]
+        self.sizes, self.brightness = set(re.findall(r" s:(\d+x\d+) ", said)), [float(it[1]) for it in frames]
+        assert self.sizes
         streams = said.partition("Stream mapping")[0]
         self.sounds, self.tones, self.cues = re.findall(r": Audio: (\w+)", streams), [], []
         for number in range(len(self.sounds)):
