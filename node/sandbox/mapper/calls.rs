@@ -16,8 +16,8 @@ use super::sys::{
 pub(super) type Arguments = [usize; 6];
 pub(super) type Answer = Result<usize, Failure>;
 
-const HERE: usize = AT_FDCWD as usize;
-const NOFOLLOW: usize = 0x100;
+pub(super) const HERE: usize = AT_FDCWD as usize;
+pub(super) const NOFOLLOW: usize = 0x100;
 const EMPTY_PATH: usize = 0x1000;
 const RENAME_EXCHANGE: usize = 2;
 const REMOVEDIR: usize = 0x200;
@@ -25,7 +25,7 @@ const REMOVEDIR: usize = 0x200;
 const W_OK: usize = 2;
 
 const O_WRITING: usize = 0o1003;
-const O_CREAT: usize = 0o100;
+pub(super) const O_CREAT: usize = 0o100;
 const O_NOFOLLOW: usize = 0o400_000;
 const O_CREAT_AND_TRUNCATE: usize = 0o1101;
 
@@ -201,7 +201,7 @@ unsafe fn answer_and_return(job: &Job, number: usize, arguments: Arguments) -> A
 }
 
 /// Returns the form of a call that takes a directory.
-fn modern(number: usize, arguments: Arguments) -> (usize, Arguments) {
+pub(super) fn modern(number: usize, arguments: Arguments) -> (usize, Arguments) {
     let [a, b, c, ..] = arguments;
     let (number, [a, b, c, d, e]) = match number {
         OPEN => (OPENAT, [HERE, a, b, c, 0]),
@@ -229,7 +229,7 @@ fn modern(number: usize, arguments: Arguments) -> (usize, Arguments) {
 }
 
 /// Returns the path that a call has got. Rust passes a null pointer to find out whether a call exists.
-unsafe fn given<'a>(path: usize) -> Result<&'a [u8], Failure> {
+pub(super) unsafe fn given<'a>(path: usize) -> Result<&'a [u8], Failure> {
     // SAFETY: the caller of the system call ensures that anything else is a text.
     (path != 0).then(|| unsafe { text_at(path) }).ok_or(EFAULT)
 }
@@ -289,7 +289,7 @@ unsafe fn open(job: &Job, [directory, path, flags, mode, ..]: Arguments) -> Answ
 
 /// Parts of `struct stat`.
 #[derive(Clone, Copy)]
-struct Status {
+pub(super) struct Status {
     links: usize,
     mode: usize,
     modified: (usize, usize),
@@ -298,6 +298,10 @@ struct Status {
 impl Status {
     fn kind(self) -> usize {
         self.mode >> 12 & 0o17
+    }
+
+    pub(super) fn is_directory(self) -> bool {
+        self.kind() == 0o04
     }
 
     /// Returns true for a link or a directory.
@@ -311,7 +315,7 @@ impl Status {
 
     /// Returns true for a read-only directory.
     fn is_protected(self) -> bool {
-        self.kind() == 0o04 && self.modified == READ_ONLY_TIME
+        self.is_directory() && self.modified == READ_ONLY_TIME
     }
 
     /// Returns true for an input that is a file of the store.
@@ -325,7 +329,7 @@ impl Status {
 }
 
 /// Returns the status of a path on the machine, or with an empty one, of the open file.
-fn status_of(directory: usize, path: &Text, flags: usize) -> Result<Status, Failure> {
+pub(super) fn status_of(directory: usize, path: &Text, flags: usize) -> Result<Status, Failure> {
     let mut found = [0_u8; 144];
     let to = found.as_mut_ptr().expose_provenance();
     // SAFETY: the path is a text, and the buffer has the size of `struct stat`.

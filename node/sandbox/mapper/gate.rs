@@ -1,6 +1,7 @@
 //! The function that a detour calls before each system call.
 
 use super::calls::{self, Arguments};
+use super::lookups;
 use super::names::{MAPPED, PASSED};
 use super::sys::Failure;
 use super::{decline, job, treatment_of};
@@ -36,6 +37,17 @@ pub(super) unsafe extern "C" fn gate() {
     )
 }
 
+unsafe fn answer(number: usize, arguments: Arguments) -> calls::Answer {
+    // SAFETY: the caller ensures the conditions of the call.
+    unsafe {
+        if job().logs_lookups {
+            let (number, arguments) = calls::modern(number, arguments);
+            lookups::record(job(), number, arguments)?;
+        }
+        calls::answer(job(), number, arguments)
+    }
+}
+
 /// Returns true if it has answered the call.
 unsafe extern "C" fn enter(call: &mut Call) -> bool {
     // The kernel ignores the upper half.
@@ -43,7 +55,7 @@ unsafe extern "C" fn enter(call: &mut Call) -> bool {
     let answer = match treatment_of(number) {
         PASSED => return false,
         // SAFETY: the program ensures the conditions of its call.
-        MAPPED => unsafe { calls::answer(job(), number, call.arguments) },
+        MAPPED => unsafe { answer(number, call.arguments) },
         error => Err(Failure::Errno(error.into())),
     };
     call.number = match answer {

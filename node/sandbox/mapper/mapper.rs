@@ -14,6 +14,7 @@ mod calls;
 mod code;
 mod gate;
 mod identity;
+mod lookups;
 mod memory;
 mod names;
 mod numbers;
@@ -24,8 +25,8 @@ mod sys;
 
 use core::cell::UnsafeCell;
 
-use names::{CALL_COUNT, CALLS, DECLINED, ROOT, STARTED};
-use numbers::{EXIT_GROUP, KILL, SYMLINK};
+use names::{CALL_COUNT, CALLS, DECLINED, LOOKUPS, ROOT, STARTED};
+use numbers::{ACCESS, EXIT_GROUP, KILL, SYMLINK};
 use paths::Job;
 use sys::{Failure, File, Text, call, parent_of, text_at};
 
@@ -39,7 +40,7 @@ struct OfLoader<T>(UnsafeCell<T>);
 unsafe impl<T> Sync for OfLoader<T> {}
 
 static JOB: OfLoader<Job> =
-    OfLoader(UnsafeCell::new(Job { root: Text::EMPTY, program: Text::EMPTY }));
+    OfLoader(UnsafeCell::new(Job { root: Text::EMPTY, program: Text::EMPTY, logs_lookups: false }));
 
 /// Content of [`CALLS`].
 static TREATMENTS: OfLoader<[u8; CALL_COUNT]> = OfLoader(UnsafeCell::new([0; CALL_COUNT]));
@@ -97,7 +98,9 @@ unsafe fn begin(variables: usize) -> Result<(), Failure> {
     let root = Text::of(&[parent_of(&library), b"/", ROOT.as_bytes()])?;
     // SAFETY: the caller ensures the conditions.
     unsafe {
-        *JOB.0.get() = Job { root, program };
+        let found = Job { root, program, logs_lookups: false };
+        let logs_lookups = call(ACCESS, &[found.file(LOOKUPS)?.address(), 0]).is_ok();
+        *JOB.0.get() = Job { logs_lookups, ..found };
         let count = programs::list_at(variables).len().saturating_sub(1);
         calls::write(variables + count * size_of::<usize>(), size_of::<usize>(), &[0; 8])?;
         identity::assume(variables + (count + 2) * size_of::<usize>())?;

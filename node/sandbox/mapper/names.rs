@@ -13,6 +13,13 @@ pub(crate) const STARTS: &str = "starts";
 pub(crate) const STARTING: u8 = b'+';
 pub(crate) const STARTED: u8 = b'-';
 
+/// Name of the log of lookups. It exists only if the job asks for one.
+pub(crate) const LOOKUPS: &str = "lookups";
+/// First bytes of its records: a missing path, one that the call may create, and a directory that it opens.
+pub(crate) const MISSING: u8 = b'?';
+pub(crate) const NEW: u8 = b'+';
+pub(crate) const DIRECTORY: u8 = b'*';
+
 /// Name of the file with a byte for each number of a system call: one of the next two, or its error in a sandbox.
 pub(crate) const CALLS: &str = "calls";
 /// The kernel may get the call as it is.

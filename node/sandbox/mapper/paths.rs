@@ -7,7 +7,7 @@ use super::names::STARTS;
 use super::numbers::{ACCESS, GETCWD, GETPID};
 use super::sys::{AT_FDCWD, EINVAL, Failure, File, Text, call, parent_of, read_link};
 
-const ENOENT: Failure = Failure::Errno(2);
+pub(super) const ENOENT: Failure = Failure::Errno(2);
 const ELOOP: Failure = Failure::Errno(40);
 
 /// Maximum number of links in one path, as in the kernel.
@@ -25,6 +25,8 @@ pub(crate) struct Job {
     pub(crate) root: Text,
     /// Path of the program of this process on the machine.
     pub(crate) program: Text,
+    /// True if it asks for the log of its lookups.
+    pub(crate) logs_lookups: bool,
 }
 
 impl Job {

@@ -12,6 +12,7 @@ mod hostile;
 mod huge_pages;
 mod inputs;
 mod isolation;
+mod lookups;
 mod mapped;
 mod mesh;
 mod outputs;
@@ -43,6 +44,7 @@ fn main() {
         mesh::CASES,
         hostile::CASES,
         huge_pages::CASES,
+        lookups::CASES,
         warm::CASES,
     ]
     .concat();

@@ -10,7 +10,7 @@ use super::world::{World, path, tag};
 
 /// Returns true for a case of the sandbox that holds here too.
 pub(crate) fn shares(name: &str) -> bool {
-    let holds = ["inputs::", "outputs::", "warm::", "termination::", "isolation::"];
+    let holds = ["inputs::", "outputs::", "lookups::", "warm::", "termination::", "isolation::"];
     let differs = [
         // The job is declined.
         "inputs::links_in_trees_stay_inside",

@@ -60,6 +60,11 @@ pub fn brokered() -> impl Iterator<Item = i64> {
     CALLS.iter().filter(|call| call.broker.is_some()).map(|call| call.number)
 }
 
+/// Returns the calls that name a file by its path.
+pub(crate) fn with_paths() -> impl Iterator<Item = &'static Description> {
+    CALLS.iter().filter(|call| call.naming.is_some_and(|it| it != Naming::Descriptor))
+}
+
 /// Returns the rules of a group.
 pub(crate) fn watched_in(group: Group) -> impl Iterator<Item = &'static Watched> {
     CALLS.iter().flat_map(Description::rules).filter(move |rule| rule.group == group)
@@ -114,6 +119,10 @@ impl Description {
     /// Returns the meaning of the call to the broker, if that answers it.
     pub fn broker_call(&self) -> Option<BrokerCall> {
         self.broker
+    }
+
+    pub(crate) fn number(&self) -> i64 {
+        self.number
     }
 
     pub(crate) fn naming(&self) -> Option<Naming> {

@@ -4,6 +4,8 @@
 //! that a job that watches its own children gets their calls through a [`proxy`].
 #![allow(unsafe_code)] // seccomp(2) with a listener and its ioctls: no maintained pure-Rust crate has them.
 
+#[doc(hidden)]
+pub mod lookups;
 pub mod memory;
 pub mod metadata;
 pub mod naming;

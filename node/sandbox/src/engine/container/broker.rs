@@ -21,6 +21,7 @@ use rustix::io::{Errno, FdFlags};
 
 use super::calls;
 use super::places::{Place, Places};
+use crate::engine::init::lookups::LookupLog;
 use crate::engine::ipc::{self, Step, StepError};
 use crate::engine::launcher::namespaces::{HOST_NAME, JOB_ID};
 use crate::engine::merged::Unprotected;
@@ -90,6 +91,7 @@ pub(crate) struct Broker {
     unprotected: Unprotected,
     program: i32,
     proxy: Option<Proxy>,
+    log: Option<LookupLog>,
 }
 
 /// Each method that handles an event returns what the job does if it needs a sandbox for that.
@@ -100,9 +102,10 @@ impl Broker {
         unprotected: Unprotected,
         program: i32,
         proxy: Option<Proxy>,
+        log: Option<LookupLog>,
     ) -> Self {
         notify::hand_over_processor(&listener);
-        Self { listener, places, unprotected, program, proxy }
+        Self { listener, places, unprotected, program, proxy, log }
     }
 
     /// Returns the descriptors that are readable for [`Self::on_call`] and [`Self::on_proxied`].
@@ -112,6 +115,7 @@ impl Broker {
 
     pub(crate) fn on_call(&mut self) -> Result<(), String> {
         let Ok(Some(call)) = notify::receive(&self.listener) else { return Ok(()) };
+        self.log.iter_mut().try_for_each(|log| log.record(&call))?;
         // The program behind a proxy has to know the handler too.
         restart::adjust(&call, || self.places.processes.program_of(call.pid));
         let proxy = self.proxy.as_mut().filter(|proxy| {

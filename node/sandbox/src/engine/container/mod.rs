@@ -34,6 +34,7 @@ use self::places::Places;
 use self::user::JobUser;
 use super::cgroup::LauncherCgroups;
 use super::filter::{self, JobFilter};
+use super::init::lookups::{self, LookupLog};
 use super::init::oom_score::OomScore;
 use super::init::processes::JobProcesses;
 use super::init::program::{self, Program};
@@ -115,6 +116,10 @@ impl ContainerLauncher {
         let streams = [stdin, stdout, stderr];
         let start = || {
             let proxy = broker::Proxy::requested_by(&mut spec.environment)?;
+            let log =
+                lookups::is_wanted(&spec).then(|| LookupLog::create(places.processes.clone()));
+            let log = log.transpose()?;
+            log.iter().try_for_each(|log| lookups::pass_on(&log.file, &mut spec))?;
             let program = Program::new(&spec, &group)?;
             let (near, far) = ipc::socket_pair().step("create a socket")?;
             let events = process::child_events().step("create a signal descriptor")?;
@@ -134,7 +139,7 @@ impl ContainerLauncher {
                 ipc::receive::<()>(&near).ok().flatten().and_then(|((), mut fds)| fds.pop());
             let listener = listener.ok_or(Errno::PIPE).step("receive the calls of the program")?;
             let processes = places.processes.clone();
-            let broker = Broker::new(listener, places, unprotected, pid, proxy);
+            let broker = Broker::new(listener, places, unprotected, pid, proxy, log);
             Ok(Init::new(&group, events, pid, processes, Walls::Container(broker)))
         };
         match start() {
@@ -178,7 +183,9 @@ impl ContainerLauncher {
         program::set_limit(Resource::Fsize, spec.files_bytes, spec.files_bytes)?;
         filter::install_for_launcher().map_err(|_| Errno::INVAL).step("filter system calls")?;
         let proxied = proxy.into_iter().flat_map(broker::Proxy::calls);
-        let listener = notify::install(&calls::filter(proxied)).step("listen to system calls")?;
+        let logged = notify::lookups::numbers().filter(|_| lookups::is_wanted(spec));
+        let listener = notify::install(&calls::filter(proxied.chain(logged)))
+            .step("listen to system calls")?;
         ipc::send(init, &(), &[listener.as_fd()]).step("send the listener")
     }
 }

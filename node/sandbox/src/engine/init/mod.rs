@@ -5,6 +5,7 @@
 //! (program ended: kill the rest) → report → send outputs → exit. If the engine closes its end of the socket,
 //! in any state, init exits, and the kernel kills the other processes.
 
+pub(super) mod lookups;
 pub(super) mod oom_score;
 mod outputs;
 pub(super) mod processes;
@@ -18,11 +19,13 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use mesh_protocol::time::Span;
+use mesh_watch::notify;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::{DumpableBehavior, Signal};
 
+use self::lookups::LookupLog;
 use self::oom_score::OomScore;
 use self::processes::JobProcesses;
 use self::program::Program;
@@ -34,7 +37,7 @@ use super::ipc::{
 };
 use super::launcher::namespaces;
 use super::mapped::JobDirectory;
-use super::process::{self, SingleThreaded};
+use super::process::{self, Cloned, SingleThreaded};
 
 /// Interval at which memory is measured if no control group limits it.
 const WATCH_INTERVAL: Duration = Duration::from_millis(20);
@@ -180,7 +183,8 @@ fn prepare(
 
 /// The means by which a job sees only its own files.
 pub(super) enum Walls {
-    Namespaces,
+    /// With the listener for its log of lookups, if it has one.
+    Namespaces(Option<(OwnedFd, LookupLog)>),
     Container(Broker),
     Mapped(JobDirectory),
 }
@@ -193,6 +197,7 @@ impl Walls {
     /// Returns the descriptors that are readable when a process waits for an answer.
     fn sources(&self, is_frozen: bool) -> Vec<&OwnedFd> {
         match self {
+            Self::Namespaces(Some((listener, _))) => vec![listener],
             Self::Container(broker) => Vec::from_iter(broker.sources()),
             // A stopped process would not finish its question.
             Self::Mapped(directory) if !is_frozen => vec![&directory.questions.listener],
@@ -203,7 +208,7 @@ impl Walls {
     /// Fails with what the job has done, if that is possible only in a sandbox. All its processes have ended or rest.
     fn check(&mut self, spec: &SandboxSpec, has_ended: bool) -> Result<(), String> {
         match self {
-            Self::Namespaces => Ok(()),
+            Self::Namespaces(_) => Ok(()),
             Self::Container(broker) => broker.on_end(),
             Self::Mapped(directory) if has_ended => {
                 directory.check().and_then(|()| directory.release(spec))
@@ -234,13 +239,35 @@ impl<'a> Init<'a> {
     ) -> Result<Self, StepError> {
         let InitContext { group, filter, single, .. } = context;
         let events = process::child_events().step("create a signal descriptor")?;
-        let program = Program::new(spec, group)?;
-        let program = score
-            .with_job_score(|| {
-                process::clone_to_exec(|| program.exec_or_exit(filter, streams), single)
-            })
-            .step("create the program's process")?;
-        Ok(Self::new(group, events, program, JobProcesses::open()?, Walls::Namespaces))
+        let (program, processes) = (Program::new(spec, group)?, JobProcesses::open()?);
+        if !lookups::is_wanted(spec) {
+            let start = || process::clone_to_exec(|| program.exec_or_exit(filter, streams), single);
+            let pid = score.with_job_score(start).step("create the program's process")?;
+            return Ok(Self::new(group, events, pid, processes, Walls::Namespaces(None)));
+        }
+        let (log, mut logged) = (LookupLog::create(processes.clone())?, spec.clone());
+        lookups::pass_on(&log.file, &mut logged)?;
+        let logged = Program::new(&logged, group)?;
+        let (near, far) = ipc::socket_pair().step("create a socket")?;
+        // Its first calls need an answer, so this process must not be suspended.
+        let start = || match process::clone(0, single)? {
+            Cloned::Parent { pid, .. } => Ok::<_, Errno>(pid),
+            Cloned::Child => match notify::install(&notify::lookups::filter()) {
+                Ok(listener) => {
+                    // Without it, each call of the program fails.
+                    let _ = ipc::send(&far, &(), &[listener.as_fd()]);
+                    drop(listener);
+                    logged.exec_or_exit(filter, streams)
+                }
+                // A process has only one listener, and the node may run below one, as in WSL 2.
+                Err(_) => program.exec_or_exit(filter, streams),
+            },
+        };
+        let pid = score.with_job_score(start).step("create the program's process")?;
+        drop(far);
+        let listener = ipc::receive::<()>(&near).ok().flatten().and_then(|((), mut fds)| fds.pop());
+        listener.iter().for_each(notify::hand_over_processor);
+        Ok(Self::new(group, events, pid, processes, Walls::Namespaces(listener.zip(Some(log)))))
     }
 
     /// Takes charge of a program. `events` is readable when a child has ended.
@@ -303,6 +330,7 @@ impl<'a> Init<'a> {
             };
             let [child, engine, call, proxied] = std::array::from_fn(is_readable);
             let brokered = match &mut self.walls {
+                Walls::Namespaces(Some((listener, log))) if call => log.serve(listener),
                 Walls::Container(broker) if proxied => broker.on_proxied(),
                 Walls::Container(broker) if call => broker.on_call(),
                 Walls::Mapped(directory) if call => directory.questions.answer(),
@@ -423,7 +451,7 @@ impl<'a> Init<'a> {
 
     /// Returns the state of the file system in memory. Only a sandbox has one.
     fn files(&self) -> Option<rustix::fs::StatFs> {
-        rustix::fs::statfs(FILES).ok().filter(|_| matches!(self.walls, Walls::Namespaces))
+        rustix::fs::statfs(FILES).ok().filter(|_| matches!(self.walls, Walls::Namespaces(_)))
     }
 }
 

@@ -11,10 +11,12 @@ use mesh_store::OBJECT_MTIME_S;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps};
 use rustix::io::Errno;
 
-use super::names::{CALL_COUNT, CALLS, DECLINED, LIBRARY, ROOT, STARTED, STARTING, STARTS};
+use super::names::{
+    CALL_COUNT, CALLS, DECLINED, LIBRARY, LOOKUPS, ROOT, STARTED, STARTING, STARTS,
+};
 use super::questions::Questions;
 use super::{calls, links};
-use crate::engine::init::rootfs;
+use crate::engine::init::{lookups, rootfs};
 use crate::engine::ipc::{EntrySpec, SandboxSpec, Step, StepError};
 use crate::engine::merged::{self, COPY_BYTES_MAX, Item, Merged, PARENT, Unprotected};
 
@@ -35,6 +37,8 @@ pub(crate) struct JobDirectory {
     /// The starts of programs, as far as they are not checked yet.
     starts: fs::File,
     pub(crate) questions: Questions,
+    /// The log of lookups, which the program inherits.
+    _lookups: Option<fs::File>,
 }
 
 /// Writes the mapper and its table to the store, and returns the path of the mapper.
@@ -76,6 +80,9 @@ impl JobDirectory {
             fs::File::create_new(directory.join(STARTS))
         };
         let starts = create().step("create the directory of the job")?;
+        let log = lookups::is_wanted(spec).then(|| fs::File::create_new(directory.join(LOOKUPS)));
+        let log = log.transpose().step("create the log of lookups")?;
+        log.iter().try_for_each(|log| lookups::pass_on(log, spec))?;
         let root = directory.join(ROOT);
         spec.root = root.display().to_string();
         let (mut escape, mut directories) = (None, Vec::new());
@@ -133,7 +140,7 @@ impl JobDirectory {
             Item::New(_) => None,
         });
         let questions = Questions::listen(&root, stored.collect()).step("listen to the mapper")?;
-        Ok(Self { root, read_only, escape, starts, questions })
+        Ok(Self { root, read_only, escape, starts, questions, _lookups: log })
     }
 
     /// Fails with what the job has done, if its result may not be that of a sandbox.

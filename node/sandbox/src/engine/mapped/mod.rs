@@ -14,7 +14,7 @@ mod code;
 mod directory;
 mod links;
 #[path = "../../../mapper/names.rs"]
-mod names;
+pub(super) mod names;
 mod questions;
 mod start;
 

@@ -26,7 +26,7 @@ mod mapper {
 pub(super) fn exec(root: &str, path: &CStr, words: &[CString], variables: &[CString]) -> Errno {
     use mapper::sys::{Failure, Text};
     let Ok(text) = Text::of(&[root.as_bytes()]) else { return Errno::NAMETOOLONG };
-    let job = mapper::paths::Job { root: text, program: Text::EMPTY };
+    let job = mapper::paths::Job { root: text, program: Text::EMPTY, logs_lookups: false };
     let lists = [words, variables].map(crate::engine::process::pointers);
     let [words, variables] = lists.each_ref().map(|it| it.as_ptr().expose_provenance());
     // SAFETY: both lists have texts, end with a null pointer, and live until the call returns.
