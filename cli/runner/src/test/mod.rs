@@ -97,6 +97,8 @@ struct Attempts {
 
 struct Run<'a> {
     options: &'a TestOptions,
+    /// Other runners of the project, with their commands.
+    left_out: Vec<(&'static str, &'static str)>,
     store: &'a Store,
     suites: Vec<SuiteRun>,
     outlines: Outlines,
@@ -129,7 +131,9 @@ pub async fn execute(
     stage: &mut Stage,
     printer: TestPrinter<'_>,
 ) -> Result<u8, TestError> {
-    let suites = kind::suites(options, &places)?.into_iter().map(|mut suite| {
+    let selection = kind::Selection::of(options)?;
+    let left_out = selection.left_out(options);
+    let suites = kind::suites(&selection, options, &places)?.into_iter().map(|mut suite| {
         places.rule.prepare(&mut suite.listing.environment);
         suite.listing.note_named_variables(&places.rule);
         let withheld = WithheldVariables::of(&places.rule, &suite.listing.environment);
@@ -159,6 +163,7 @@ pub async fn execute(
         options,
         store,
         suites,
+        left_out,
         outlines,
         pool,
         jobs,
@@ -242,7 +247,7 @@ impl Run<'_> {
             self.merge_reports(suite).await?;
         }
         self.note_traces()?;
-        for (suite, command) in kind::left_out(self.options)? {
+        for (suite, command) in std::mem::take(&mut self.left_out) {
             let text = format!("its tests are left out; to run them: {command}");
             self.events.emit(Event::SuiteNote { suite: suite.to_owned(), text })?;
         }

@@ -261,38 +261,45 @@ const KINDS: [(&str, Named); 5] = [
     ("lines", Named::Lines),
 ];
 
-/// Returns the paths of the suites with their kinds, and the number of those that the command line has.
-fn selected(options: &TestOptions) -> Result<(Vec<(PathBuf, Named)>, usize), BuildError> {
-    let named = KINDS.iter().find(|(name, _)| options.paths.first().is_some_and(|it| it == *name));
-    let given = &options.paths[usize::from(named.is_some())..];
-    let may_be_ctest = given.is_empty() && named.is_none_or(|(_, kind)| *kind == Named::Ctest);
-    let build = if may_be_ctest { build_directory(named.is_some())? } else { None };
-    let here = [build.unwrap_or_else(|| PathBuf::from("."))];
-    let mut all = Vec::new();
-    for path in if given.is_empty() { &here } else { given } {
-        all.push((path.clone(), named.map_or_else(|| kind_of(path), |(_, kind)| Ok(*kind))?));
-    }
-    Ok((all, given.len()))
+/// The suites that a command line means.
+pub(super) struct Selection {
+    paths: Vec<(PathBuf, Named)>,
+    /// Number of those that it has as words.
+    given: usize,
 }
 
-/// Returns the other runners of the project with their commands, unless the command line has chosen the tests.
-pub(super) fn left_out(
-    options: &TestOptions,
-) -> Result<Vec<(&'static str, &'static str)>, BuildError> {
-    let (suites, given) = selected(options)?;
-    let is_chosen = given < options.paths.len();
-    let mut all = Vec::from_iter(suites.iter().filter(|_| !is_chosen).flat_map(|(path, kind)| {
-        others::runners_in(if given == 0 { Path::new(".") } else { path }, Some(*kind))
-    }));
-    all.dedup();
-    Ok(all)
+impl Selection {
+    pub(super) fn of(options: &TestOptions) -> Result<Self, BuildError> {
+        let named =
+            KINDS.iter().find(|(name, _)| options.paths.first().is_some_and(|it| it == *name));
+        let given = &options.paths[usize::from(named.is_some())..];
+        let may_be_ctest = given.is_empty() && named.is_none_or(|(_, kind)| *kind == Named::Ctest);
+        let build = if may_be_ctest { build_directory(named.is_some())? } else { None };
+        let here = [build.unwrap_or_else(|| PathBuf::from("."))];
+        let mut paths = Vec::new();
+        for path in if given.is_empty() { &here } else { given } {
+            paths.push((path.clone(), named.map_or_else(|| kind_of(path), |(_, kind)| Ok(*kind))?));
+        }
+        Ok(Self { paths, given: given.len() })
+    }
+
+    /// Returns the other runners of the project with their commands, unless the command line has chosen the tests.
+    pub(super) fn left_out(&self, options: &TestOptions) -> Vec<(&'static str, &'static str)> {
+        let is_chosen = self.given < options.paths.len();
+        let mut all =
+            Vec::from_iter(self.paths.iter().filter(|_| !is_chosen).flat_map(|(path, kind)| {
+                others::runners_in(if self.given == 0 { Path::new(".") } else { path }, Some(*kind))
+            }));
+        all.dedup();
+        all
+    }
 }
 
 impl TestOptions {
     /// Adds options for the program that would run the first suite without mesh: Cargo, pytest, CTest or a test program.
     pub fn with_runner_options(mut self, words: &[OsString]) -> Result<Self, BuildError> {
         let Some(first) = words.first() else { return Ok(self) };
-        let (suites, _) = selected(&self)?;
+        let suites = Selection::of(&self)?.paths;
         // These would ignore a misspelled option of mesh.
         let unknown = suites.iter().find_map(|(_, kind)| match kind {
             Named::Lines => Some(first),
@@ -316,13 +323,13 @@ impl TestOptions {
 
 /// Returns the suites that the command line names. Cargo builds those of a package.
 pub(super) fn suites(
+    selection: &Selection,
     options: &TestOptions,
     places: &SessionOptions,
 ) -> Result<Vec<Suite>, TestError> {
     let directory = &places.directory;
-    let (selected, given) = selected(options)?;
     let (mut suites, mut of_pytest) = (Vec::new(), Vec::new());
-    for (path, kind) in &selected {
+    for (path, kind) in &selection.paths {
         let (file, arguments) = (directory.join(path), &options.arguments[..]);
         match kind {
             Named::Pytest => of_pytest.push(path.into()),
@@ -360,7 +367,7 @@ pub(super) fn suites(
     }
     if !of_pytest.is_empty() {
         // Without paths, the configuration of pytest selects them.
-        of_pytest.truncate(given);
+        of_pytest.truncate(selection.given);
         suites.push(pytest::suite([&of_pytest[..], &options.arguments].concat(), directory));
     }
     Ok(suites)
