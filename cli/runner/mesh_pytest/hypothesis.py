@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import linecache
 import os
 import sys
 from pathlib import Path, PosixPath
@@ -10,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from .inputs import Loading
+from .inputs import read_aside
 
 #: Directories in `.hypothesis` whose content it can compute again.
 CACHES = ("constants", "unicode_data", "tmp")
@@ -33,13 +32,8 @@ def adapt(scratch: str) -> None:
     if read := providers.get("constants_from_module"):
 
         def constants_from_module(*arguments: object, **named: object) -> object:
-            # The constants of all modules only bias its random choices. A later reader has to open the files again.
-            before = set(linecache.cache)
-            with Loading():
-                constants = read(*arguments, **named)
-            for file in set(linecache.cache) - before:
-                linecache.cache.pop(file, None)
-            return constants
+            # The constants of all modules only bias its random choices.
+            return read_aside(lambda: read(*arguments, **named))
 
         providers["constants_from_module"] = constants_from_module
 

@@ -7,6 +7,11 @@ cli/recorder/src/formats/marks.rs tell mesh which of these looks matter. Only bu
 import posix
 import sys
 
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
 #: Modules that use the time of a file only to renew a cache.
 CACHING = {
     "_frozen_importlib_external",
@@ -44,6 +49,18 @@ class Loading:
 
     def __exit__(self, *_: object) -> None:
         look_at("/.mesh/loaded", 0)
+
+
+def read_aside(read: "Callable[[], Any]") -> "Any":
+    """Returns what a function makes of some sources, which no verdict depends on. Later readers open them again."""
+    cache = vars(sys.modules["linecache"])["cache"]
+    before = set(cache)
+    try:
+        with Loading():
+            return read()
+    finally:
+        for file in set(cache) - before:
+            cache.pop(file, None)
 
 
 class Names:

@@ -21,7 +21,7 @@ OF_LINES = ("co_firstlineno", "co_lines", "co_positions", "co_lnotab", "co_linet
 RUNNERS = {__package__, "_pytest", "coverage", "_frozen_importlib_external", "importlib", "linecache"}
 
 #: Modules that look at it for their callers.
-AGENTS = {"dis", "inspect"}
+AGENTS = {"dis", "doctest", "inspect"}
 
 
 class Listener(Protocol):

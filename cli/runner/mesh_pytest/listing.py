@@ -39,6 +39,7 @@ class Lister(Session):
         self.begin(early_config)
         self.unused = Part(early_config.known_args_namespace, self.scratch)
         self.narrow_searches(is_listed=False)
+        self.follow_doctests()
         yield
 
     @pytest.hookimpl(hookwrapper=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import importlib.metadata
+import linecache
 import os
 import shutil
 import sys
@@ -17,7 +18,7 @@ import pytest
 
 from . import hypothesis
 from .events import emit, shown
-from .inputs import announce, frame_at
+from .inputs import announce, frame_at, read_aside
 from .reach import Reach
 
 #: Thresholds of the garbage collector while modules are imported, which leaves little garbage.
@@ -95,6 +96,18 @@ class Session:
             self.patch.setattr(main, "_in_venv", lambda path: str(path) not in files and in_venv(path))
         self.patch.setattr(Path, "glob", glob_for_conftests)
         self.patch.setattr(Path, "is_dir", is_directory)
+
+    def follow_doctests(self) -> None:
+        """Keeps the search for doctests from making each source count as text. It reads them only for line numbers."""
+        usual = linecache.getlines
+
+        def getlines(*arguments: Any, **named: Any) -> object:
+            reader = frame_at(1)
+            if (reader.f_globals.get("__name__"), reader.f_code.co_name) != ("doctest", "find"):
+                return usual(*arguments, **named)
+            return read_aside(lambda: usual(*arguments, **named))
+
+        self.patch.setattr(linecache, "getlines", getlines)
 
     def mute_terminal(self, patch: pytest.MonkeyPatch) -> None:
         """Hides the progress of pytest, which would pass for the output of the project."""

@@ -100,6 +100,8 @@ class Shard(Session):
             os.environ.update({f"PYTEST_XDIST_{name}": str(self.worker[key]) for name, key in variables.items()})
         self.part = Part(early_config.known_args_namespace, self.scratch)
         self.narrow_searches(is_listed=True)
+        if not self.part.has_lines:
+            self.follow_doctests()
         yield
 
     @pytest.hookimpl(tryfirst=True, specname="pytest_load_initial_conftests")

@@ -100,6 +100,25 @@ fn a_test_depends_on_those_before_it_and_gets_them_if_it_needs_them() {
 }
 
 #[test]
+fn doctests_depend_on_their_text_and_on_the_functions_that_they_enter() {
+    let module = |name: &str| {
+        format!("def {name}():\n '>>> {name}()\\n1'\n return 1\ndef other():\n '>>> 2\\n2'\n")
+    };
+    let files = [("a.py", &*module("a")), ("b.py", &*module("b"))];
+    let (Some(project), mesh) = (pytest_with(&files), MeshHome::new()) else { return };
+    let run = || test(&project, &mesh, "-j1 pytest -- --doctest-modules");
+    assert_eq!(run().ran().len(), 4);
+    project.edit(r"sed -i 's/return 1/\n return 3/' b.py");
+    let done = run();
+    assert_eq!(
+        (done.ran(), done.failed()),
+        (vec!["b.py::b.b", "b.py::b.other"], vec!["b.py::b.b"])
+    );
+    project.edit("sed -i 's/>>> 2/>>> 33/' a.py");
+    assert_eq!(run().failed(), ["a.py::a.other", "b.py::b.b"]);
+}
+
+#[test]
 fn seeded_edits_give_the_verdicts_of_plain_runs() {
     if !has_pytest() {
         return;
