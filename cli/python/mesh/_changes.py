@@ -180,12 +180,13 @@ def portable(value: Any, label: str, secrets: Optional[SecretValues], depth: int
     return secrets.set_aside(value, f"{label}, which contains a secret of {source}") if secrets and source else STAYS
 
 
-def changes(name: str, path: str, secrets: Optional[SecretValues] = None) -> Dict[str, Any]:
+def changes(name: str, path: str, secrets: Optional[SecretValues] = None, complete: Optional[Set[str]] = None) -> Dict[str, Any]:
     """Returns what the program has set in a loaded module and its classes, by name: options in a `config` module, or
     functions in place of those of the module.
 
     These are variables for which the source has another literal value, another definition, or nothing at all. If
-    it computes a value, only the sandbox can tell whether that is another one."""
+    it computes a value, only the sandbox can tell whether that is another one. The name of the module is added to
+    `complete` if all that it may have made of a file is among them."""
     module = sys.modules.get(name)
     if module is None or not path.endswith(".py"):
         return {}
@@ -194,6 +195,7 @@ def changes(name: str, path: str, secrets: Optional[SecretValues] = None) -> Dic
     found: Dict[str, Any] = {}
     computed: Set[str] = set()
     functions: Dict[str, types.FunctionType] = {}
+    left: List[Any] = []
 
     def is_original(value: Any, nodes: Sequence[Any]) -> bool:
         if isinstance(value, (classmethod, staticmethod)):
@@ -235,9 +237,12 @@ def changes(name: str, path: str, secrets: Optional[SecretValues] = None) -> Dic
             elif not variable.startswith("__") and (is_plain or type(value) in SIMPLE):
                 is_place = isinstance(value, (str, os.PathLike)) and len(str(value)) > 1 and f"{path}/".startswith(f"{value}/")
                 is_definition = isinstance(value, (type, types.FunctionType)) and value.__qualname__ == variable
-                if not (scope.is_installed(variable, value) or is_place or is_definition) and is_data(value):
+                is_made = not (scope.is_installed(variable, value) or is_place or is_definition)
+                if is_made and is_data(value):
                     computed.add(prefix + full_name)
                     found[prefix + full_name] = value
+                elif is_made and not isinstance(value, (type, types.FunctionType, types.ModuleType)):
+                    left.extend([value] * (type(value).__module__.partition(".")[0] not in NO_DATA))
             if nodes and isinstance(value, types.FunctionType) and prefix + full_name not in found:
                 functions[prefix + full_name] = value
             if len(nodes) == 1 and isinstance(nodes[0], ast.ClassDef) and isinstance(value, type):
@@ -259,6 +264,9 @@ def changes(name: str, path: str, secrets: Optional[SecretValues] = None) -> Dic
         # If the program has set something that cannot travel, the encoder says so.
         if variable in computed or canonical(value) is not None:
             found[variable] = portable(value, f"{name}.{variable}", secrets)
+            left += [value] * (found[variable] is not value and STAYS.encode() in (canonical(found[variable]) or b""))
+    if complete is not None and not left:
+        complete.add(name)
     return {variable: value for variable, value in sorted(found.items()) if value is not STAYS}
 
 

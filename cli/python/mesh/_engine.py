@@ -556,7 +556,7 @@ class Engine:
             self._prepare_again(group, calls, more)
             return
         if line.get("status") == _worker.NOT_LOADED:
-            # This program has loaded the same modules, with its files.
+            # This program has loaded the same modules, with its files. A command also shows all lookups.
             group.needy += calls
             return
         kinds = [outcome[0][0] for outcome in results]
@@ -630,7 +630,7 @@ class Engine:
         call.has_drawn = drawn not in ("", "unknown")
         try:
             delivery = Delivery(call.origin.directory, call.written)
-            if effects and Needs(group.function, call.item, delivery).has_any(result, call.streams[1], effects):
+            if effects and Needs(group.function.environment, delivery).has_any(effects):
                 return group.needy.append(call)
             problems = delivery.deliver(effects)
             failure = f"the files of {call.item.label} do not fit those of this machine:\n{problems}"

@@ -14,12 +14,12 @@ import sys
 import tempfile
 from typing import Any, Dict, Iterable, List, NamedTuple, Sequence, Set, Tuple
 
-from . import _disclosure, _packages, _program, _worker
+from . import _disclosure, _effects, _packages, _program, _worker
 from ._notes import notes
 from ._packages import STDLIB, Distribution, LocalModule
 from ._values import Error
 
-PYTHON = f"{_worker.ROOT}/python"
+PYTHON = f"{_effects.ROOT}/python"
 
 #: Large parts of the standard library that travel only with functions that import them.
 SELDOM = frozenset({"test", "idlelib", "turtledemo", "lib2to3", "ensurepip", "tkinter"})
@@ -28,7 +28,7 @@ SELDOM = frozenset({"test", "idlelib", "turtledemo", "lib2to3", "ensurepip", "tk
 LOADER_DIRECTORIES = re.compile(r"(/usr)?/lib(64)?(/[^/]+-linux-[^/]+)?")
 
 #: Modules of this package that the worker imports.
-RUNTIME = ("__init__.py", "_chance.py", "_effects.py", "_encoding.py", "_preparation.py", "_proc.py", "_recognition.py", "_stand_in.py", "_thunk.py", "_values.py", "_variables.py", "_warm.py", "_worker.py")
+RUNTIME = ("__init__.py", "_chance.py", "_effects.py", "_encoding.py", "_lookups.py", "_preparation.py", "_proc.py", "_recognition.py", "_stand_in.py", "_thunk.py", "_values.py", "_variables.py", "_warm.py", "_worker.py")
 
 
 class Environment(NamedTuple):

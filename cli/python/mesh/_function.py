@@ -16,7 +16,7 @@ import types
 import warnings
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Set, Tuple, Union
 
-from . import _changes, _disclosure, _effects, _environment, _packages, _program, _surroundings, _worker
+from . import _changes, _disclosure, _effects, _environment, _lookups, _packages, _program, _surroundings, _worker
 from ._encoding import Decoder, Encoder, Policy, UnknownDefinition, dumps, line_at
 from ._notes import notes
 from ._thunk import written
@@ -124,6 +124,7 @@ class TravelFunction:
         as_files: Set[str] = set()
         changes: List[Tuple[str, Any]] = []
         variables: Dict[int, Tuple[str, str]] = {}
+        complete: Set[str] = set()
         first = _packages.first_imports(function)
         modules = set(modules)
         # Variables that the function has missed are learned in the same way as modules.
@@ -152,7 +153,7 @@ class TravelFunction:
             changes, variables = [], {}
             secrets = _disclosure.SecretValues(_disclosure.rule([it.path for it in local.values()], environments))
             for name, module in sorted(local.items()):
-                changed = _changes.changes(name, module.path, secrets)
+                changed = _changes.changes(name, module.path, secrets, complete)
                 changes += [(f"{name}:{variable}", value) for variable, value in changed.items()]
                 variables.update(_changes.variables(name, module.path, changed))
         self.modules = wanted | read
@@ -197,11 +198,12 @@ class TravelFunction:
         if options.timeout:
             limits["timeout_ms"] = max(1, int(options.timeout * 1000))
         command = [f"{_environment.PYTHON}/bin/python", *["-O"] * sys.flags.optimize, "-S", "-s", "-B", "-c", "from mesh._worker import main; main()"]
+        own_variables = {"HOME": _effects.HOME, _lookups.LOG: "", _lookups.COMPLETE: " ".join(sorted(complete))}
         self.thunk = {
             "function": {
                 "executable": f"{_environment.PYTHON}/bin/python",
                 "arguments": command,
-                "environment": {"HOME": _effects.HOME, **self.environment.variables, **around.variables, **dict(options.variables)},
+                "environment": {**own_variables, **self.environment.variables, **around.variables, **dict(options.variables)},
                 "working_directory": "/tmp",
             },
             "outputs": {"result": _worker.RESULT},
@@ -247,8 +249,6 @@ class TravelFunction:
             # Its class cannot be built from what the exception contains. The message has its text.
             pass
         text = f"\n{text}\n{label} raised this exception."
-        if isinstance(error, FileNotFoundError) and isinstance(error.filename, str) and shutil.which(error.filename):
-            text += f" To start that program, add programs=[{error.filename!r}]."
         error.__cause__ = RemoteTraceback(text)
         return error
 

@@ -33,14 +33,18 @@ def _times() -> str:
 _FILES = {"/proc/meminfo": _memory, "/proc/stat": _times}
 
 
-def is_importing() -> bool:
-    """Returns true if the running code is part of the import of an installed module."""
+def innermost_import() -> FrameType | None:
+    """Returns the frame of the module to whose import the running code belongs."""
     frame: FrameType | None = sys._getframe()
     while frame is not None and frame.f_code.co_name != "<module>":
         frame = frame.f_back
-    if frame is None or frame.f_globals.get("__name__") == "__main__":
-        return False
-    return _is_installed(frame.f_code.co_filename)
+    return frame if frame is not None and frame.f_globals.get("__name__") != "__main__" else None
+
+
+def is_importing() -> bool:
+    """Returns true if the running code is part of the import of an installed module."""
+    frame = innermost_import()
+    return frame is not None and _is_installed(frame.f_code.co_filename)
 
 
 class _Open(_Watched):

@@ -11,6 +11,9 @@ from typing import Any, NamedTuple
 from ._preparation import Preparation
 from ._values import Error
 
+# Otherwise, onnxruntime reports to its maker as soon as it is imported.
+os.putenv("ORT_DISABLE_TELEMETRY", "1")
+
 numpy: Any = importlib.import_module("numpy")
 onnxruntime: Any = importlib.import_module("onnxruntime")
 Image: Any = importlib.import_module("PIL.Image")

@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterable
 from typing import Any, NamedTuple
 
-from . import _program, _variables, _worker
+from . import _effects, _program, _variables, _worker
 
 #: Beginnings of the names of variables that describe this machine. The sandbox has its own values, or none.
 OF_MACHINE = (
@@ -16,7 +16,7 @@ OF_MACHINE = (
 )
 
 #: Place of the file of the time zone in the sandbox.
-ZONE = f"{_worker.ROOT}/zone"
+ZONE = f"{_effects.ROOT}/zone"
 
 
 class Surroundings(NamedTuple):

@@ -27,24 +27,26 @@ import os
 import types
 from _signal import SIGKILL  # `signal` would import `enum` for each chunk.
 
-from mesh import _effects, _proc, _stand_in, _variables, _warm
+from mesh import _effects, _lookups, _proc, _stand_in, _variables, _warm
 from mesh._chance import Chance, has_unwatched_code
+from mesh._effects import MODULES, ROOT
 from mesh._encoding import DELETED, Decoder, Encoder, Policy, dumps, reconciled
 from mesh._values import Error, File
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
-    from typing import Any, Callable, Dict, List, Optional, Tuple
+    from typing import Any, Callable, Dict, List, Optional, Tuple, TypeVar
 
-#: Directory of everything that a call needs.
-ROOT = "/mesh"
+    AnyFiles = TypeVar("AnyFiles", bound=_effects.OpenFiles)
+
 FUNCTION, ITEMS, RESULT = f"{ROOT}/function", f"{_warm.RUN}/items", f"{ROOT}/out/result"
-MODULES, SITE, FILES = f"{ROOT}/modules", f"{ROOT}/site", f"{ROOT}/files"
+SITE, FILES = f"{ROOT}/site", f"{ROOT}/files"
 
 #: Exit status of a run in which a call did not return a value. The results are on standard output, because mesh keeps
 #: no outputs of a failed run.
 RAISED = 3
-#: Exit status of a run in which the function could not be loaded. The exception is on standard output.
+#: Exit status of a run in which the function could not be loaded, with the exception on standard output; or in which
+#: the lookups of a call are unknown.
 NOT_LOADED = 4
 #: File with a random number, which makes a run unlike all others. Only such a run returns results that depend on chance.
 #: It succeeds whatever its calls do, so that a job keeps their results.
@@ -286,6 +288,17 @@ class Function:
                 setattr(sys.modules["__main__"], item.__qualname__, item)
         preload([*first, *((name, ()) for name in modules)])
 
+    def prepare_calls(self, streams: Streams, kind: Callable[[List[Any]], AnyFiles]) -> AnyFiles:
+        """Prepares the loaded process for its copies, and returns its files as that `kind`."""
+        objects = gc.get_objects()
+        self.chance.find_shared(objects)
+        files = kind(objects)
+        del objects
+        streams.take()
+        # The collector would write to memory that the processes share.
+        gc.freeze()
+        return files
+
     def chain(self, error: BaseException) -> List[Any]:
         """Describes an exception of the function."""
         return chain(error, {id(code): number for number, code in enumerate(self.decoder.codes)})
@@ -312,7 +325,7 @@ class Function:
 def main() -> None:
     """Runs the items, and ends the process."""
     shares_processes = has_neighbours()
-    streams, engine = Streams(unnamed_file), _warm.Engine()
+    streams, engine, log = Streams(unnamed_file), _warm.Engine(), _lookups.Log.open()
     missing = MissingModules()
     chance, is_unique = Chance(), os.path.exists(UNIQUE)
     is_declared = os.path.exists(DECLARED)
@@ -348,13 +361,31 @@ def main() -> None:
         """Returns the outcome of a call that needs one of these values, which have stayed with the caller."""
         return (("aside", sorted(set(numbers))), (b"", b""), [], "")
 
+    def lookups() -> _lookups.Records:
+        """Returns the records of the engine. Ends the run if they are incomplete."""
+        records = log.read() if log else None
+        if records is None or any(kind == _lookups.UNKNOWN for kind, _ in records):
+            end(NOT_LOADED, [])
+        return records or []
+
+    with open(FUNCTION, "rb") as source:
+        content = source.read()
+    watch = _lookups.Watch()
+    watch.accesses = loading = _lookups.Accesses({"repeated": os.environ.pop(_lookups.COMPLETE).split()})
+    if log:
+        log.clear()
     try:
-        with open(FUNCTION, "rb") as source:
-            function.load(source.read(), modules)
+        function.load(content, modules)
     except BaseException as error:
         if stand_ins:
             end(0, [needing(_stand_in.used or stand_ins)] * len(items))
         end(NOT_LOADED, function.chain(error))
+    del content
+    watch.accesses = None
+    if has_unwatched_code():
+        if not (is_unique or is_declared):
+            end(0, [AGAIN] * len(items))
+        loading.add_records(lookups())
     if len(sites) > 1:
         # Packages may have extension modules, whose buffers only the C library can flush.
         preload([("ctypes", ())])
@@ -362,56 +393,54 @@ def main() -> None:
     def call(item: Any, seeds_shared: bool) -> Any:
         """Runs a call, and returns what only its process knows about it."""
         engine.close()
-        accesses = _effects.Accesses()
 
         def on_event(event: str, arguments: Tuple[Any, ...]) -> None:
-            accesses.on_event(event, arguments)
+            files.on_event(event, arguments)
             chance.on_event(event, arguments)
 
         os.chdir(files.directory)
-        accesses.watch_lookups()
         sys.addaudithook(on_event)
+        watch.accesses = accesses = _lookups.Accesses()
         result, drawn = function.call(item, seeds_shared)
-        files.flush(accesses)
+        watch.accesses = None
+        files.flush()
         # Functions of C that reject a stand-in only name its type.
         is_rejected = result[0] == "error" and _stand_in.MeshStandIn.__name__ in repr(result[2])
         needed = _stand_in.used or (stand_ins if is_rejected else [])
-        is_unseen = accesses.has_started or bool(drawn) and has_unwatched_code()
-        report = (result, accesses.end(result[0] == "error"), is_unseen, drawn, needed)
+        accesses.has_escaped |= bool(drawn) and has_unwatched_code()
+        report = (result, vars(accesses), drawn, needed)
         return sorted(missing.names), "cloudpickle" in sys.modules, report
 
     def run(item: Any, seeds_shared: bool) -> Any:
         """Returns the outcome of a call."""
+        if log:
+            log.clear()
         status = streams.fork(lambda: call(item, seeds_shared))
         # First ends processes that could still print.
         end_others(shares_processes)
         *printed, content = streams.take()
-        accesses, is_unseen, drawn, needed = ({}, [], []), True, "", []
+        state, drawn, needed = None, "", []
         if status == 0 and content:
-            names, needs_cloudpickle, (result, accesses, is_unseen, drawn, needed) = pickle.loads(content)
-            if needs_cloudpickle:
-                # Otherwise, each call would import it for its result.
-                preload([("cloudpickle", ("cloudpickle",))])
+            names, needs_cloudpickle, (result, state, drawn, needed) = pickle.loads(content)
             missing.names.update(dict.fromkeys(names))
         else:
             result = ended(status)
-        effects = files.take(*accesses)
+        accesses, has_failed = _lookups.Accesses(state), result[0] != "value"
+        # The results of other calls must be the same without the log, so that members can verify them.
+        if accesses.has_escaped or log and (drawn or has_failed):
+            accesses.add_records(lookups())
+        effects = files.take(*accesses.end(loading, has_failed))
+        if state and needs_cloudpickle:
+            # Otherwise, each call would import it for its result.
+            preload([("cloudpickle", ("cloudpickle",))])
         if needed:
             return needing(needed)
         # The files of a process that died may be incomplete.
-        effects = ([] if result[0] == "end" else effects) + [("unseen", _effects.WORK)] * is_unseen
+        effects = [it for it in effects if result[0] != "end" or it[0] in ("sought", "listed", "missed")]
         return (result, tuple(printed), effects, "shared" if seeds_shared else drawn)
 
-    if not (is_unique or is_declared) and has_unwatched_code():
-        end(0, [AGAIN] * len(items))
     end_others(shares_processes)
-    objects = gc.get_objects()
-    chance.find_shared(objects)
-    files = _effects.LoadedFiles(objects)
-    del objects
-    streams.take()
-    # The collector would write to memory that the processes share.
-    gc.freeze()
+    files = function.prepare_calls(streams, _effects.LoadedFiles)
 
     def run_all(items: List[Any]) -> List[Any]:
         """Returns the outcomes of a chunk."""

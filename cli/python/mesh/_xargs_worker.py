@@ -43,8 +43,6 @@ def unnamed_file(name: str) -> int:
 
 def run(request: dict[str, Any]) -> None:
     """Runs the calls, and ends the process."""
-    import gc
-
     from mesh import _effects, _proc, _worker
     from mesh._chance import Chance
     from mesh._encoding import dumps
@@ -63,20 +61,14 @@ def run(request: dict[str, Any]) -> None:
         function.load(request["function"], request["modules"])
     except BaseException as error:
         end(_worker.NOT_LOADED, function.chain(error))
-    objects = gc.get_objects()
-    chance.find_shared(objects)
-    files = _effects.OpenFiles(objects)
-    del objects
-    streams.take()
-    gc.freeze()
+    files = function.prepare_calls(streams, _effects.OpenFiles)
 
     def call(item: Any, seeds_shared: bool) -> Any:
-        accesses = _effects.Accesses()
-        for hook in (accesses.note_writes, chance.on_event, on_event):
+        for hook in (files.on_event, chance.on_event, on_event):
             sys.addaudithook(hook)
         result, drawn = function.call(item, seeds_shared)
-        files.flush(accesses)
-        return result, drawn, accesses.has_written
+        files.flush()
+        return result, drawn, files.has_written
 
     def outcome(item: Any, seeds_shared: bool = False) -> Any:
         status = streams.fork(lambda: call(item, seeds_shared))

@@ -99,6 +99,8 @@ def test_a_call_does_not_see_what_another_changed(monkeypatch):
     monkeypatch.setattr("mesh._engine.Group.pace", lambda group: (4, True))
     # These paths would appear on this machine.
     monkeypatch.setattr("mesh._delivery.Delivery.deliver", lambda delivery, effects: "")
+    # The listings are about the sandbox, and would lead to the directories of this machine.
+    monkeypatch.setattr("mesh._needs.Needs.has_any", lambda needs, effects: False)
     found = list(mesh.map(change, range(8), programs=["sleep"]))
     assert [seen for seen, _ in found] == [found[0][0]] * 8
     assert found[0][0][:5] == [1, 1, None, 0o22, None] and found[0][0][6:8] == [[], []]
@@ -301,13 +303,13 @@ def test_a_module_keeps_what_the_program_set(tmp_path, monkeypatch):
     assert list(mesh.map(configured, [0], variables={"GREETING": "hello"})) == [(5, "more", "hello", None)]
 
 
-def test_the_error_for_a_missing_program_names_the_option():
+def test_a_program_is_found_whether_it_is_named_or_not():
     def output(command):
         return os.popen(command).read()
 
-    with pytest.raises(FileNotFoundError) as raised:
-        list(mesh.map(output, ["echo hello"]))
-    assert "add programs=['/bin/sh']" in str(raised.value.__cause__)
+    assert list(mesh.map(output, ["echo hello"])) == ["hello\n"]
+    with pytest.raises(FileNotFoundError):
+        list(mesh.map(subprocess.call, ["no-such-program"]))
     assert list(mesh.map(output, ["echo hello"], programs=["/bin/sh"])) == ["hello\n"]
 
 

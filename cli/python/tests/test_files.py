@@ -4,8 +4,10 @@ import ctypes
 import importlib
 import os
 import random
+import shutil
 import subprocess
 import sys
+import tempfile
 import time
 from pathlib import Path
 
@@ -80,9 +82,87 @@ def test_packages_and_calls_read_the_size_of_the_memory():
     assert next(mesh.map(lambda _: psutil.virtual_memory().total, [0])) == total
 
 
-def test_machine_code_finds_a_file_that_it_would_miss_in_silence():
-    psutil = pytest.importorskip("psutil", reason="run tests/prepare/python to install it")
-    assert next(mesh.map(lambda path: psutil and ctypes.CDLL(None).access(bytes(path), 0), [Path.cwd() / "input"])) == 0
+#: Ways to use a name that raise no audit event, and no error if nothing has it.
+SILENT = {
+    "access": lambda name: ctypes.CDLL(None).access(name.encode(), 0),
+    "resolved": lambda name: ctypes.CDLL(None).access(bytes(Path(name).resolve()), 0),
+    "create": lambda name: ctypes.CDLL(None).creat(f"{name}/new".encode(), 0o600) > 0,
+    "remove": lambda name: ctypes.CDLL(None).unlink(name.encode()),
+    "rename": lambda name: ctypes.CDLL(None).rename(name.encode(), b"moved"),
+    "read": lambda name: subprocess.getoutput(f"cat 2>&- $(echo {name[::-1]} | rev)"),
+    "list": lambda name: subprocess.getoutput(f"cd 2>&- {name} && echo *"),
+    "list here": lambda name: subprocess.getoutput("echo *"),
+    "link of a program": lambda name: subprocess.getoutput(f"ln -s {name} link; cat link 2>&-; rm link"),
+    "link": lambda name: (os.symlink(name, "link"), os.path.exists("link"), os.unlink("link")),
+}
+
+
+@pytest.mark.parametrize("engine", ["auto", "container"])
+def test_unseen_code_has_the_effects_of_a_plain_call(engine, tmp_path, monkeypatch):
+    if engine == "container" and os.geteuid():
+        pytest.skip("only root has the container engine")
+    monkeypatch.setenv("MESH_ENGINE", engine)
+    mesh._engine.engine()._kill()
+    draw, project = random.Random(os.environ.get("MESH_TESTS_SEED", "1") + engine), tmp_path / "project"
+
+    def outcome(run, name):
+        shutil.rmtree(project, ignore_errors=True)
+        (project / "work/directory").mkdir(parents=True)
+        for file in "beside", "work/file", "work/directory/file":
+            (project / file).write_text(file)
+        monkeypatch.chdir(project / "work")
+        return run(name), sorted(project.rglob("*"))
+
+    for way, function in SILENT.items():
+        names = ["directory", "../work"] if way in ("create", "list") else ["file", "directory/file", "../beside"]
+        name = draw.choice(["", "./", f"{project}/work/"]) + draw.choice(names)
+        options = {"programs": ["/bin/sh", "cat", "ln", "rev", "rm"], "cache": False}
+        found = outcome(lambda it: next(mesh.map(function, [it], **options)), name)  # noqa: B023
+        assert found == outcome(function, name), (way, name)
+    mesh._engine.engine()._kill()
+
+
+def test_calls_that_miss_nothing_stay_in_their_sandbox():
+    pandas = pytest.importorskip("pandas", reason="run tests/prepare/python to install it")
+
+    def work(name):
+        total = pandas.Series([1, 2]).sum()
+        return total, Path("input").resolve().name, SILENT["access"](name), os.uname().nodename
+
+    assert next(mesh.map(work, ["absent"])) == (3, "input", -1, "mesh")
+    assert next(mesh.map(subprocess.getoutput, ["uname -n"], programs=["/bin/sh", "uname"])) == "mesh"
+
+
+def test_a_call_finds_the_programs_and_the_temporary_files_of_its_caller(monkeypatch):
+    Path("bin").mkdir()
+    Path("bin/own-tool").symlink_to("/bin/true")
+    monkeypatch.setenv("PATH", f"{os.path.abspath('bin')}:{os.environ['PATH']}")
+    assert next(mesh.map(shutil.which, ["own-tool"])) == os.path.abspath("bin/own-tool")
+    with tempfile.NamedTemporaryFile(dir="/tmp") as file:
+        assert os.path.basename(file.name) in next(mesh.map(os.listdir, ["/tmp"]))
+    assert next(mesh.map(subprocess.getoutput, ["cat /proc/version"], programs=["/bin/sh", "cat"])).startswith("Linux")
+
+
+def test_a_module_finds_its_settings_unless_its_values_travel(tmp_path, monkeypatch):
+    Path("tuned.py").write_text("import os\nis_tuned = os.path.exists(os.path.expanduser('~/.tunedrc'))\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path))
+
+    def is_tuned(_):
+        import tuned
+
+        return tuned.is_tuned
+
+    assert not next(mesh.map(is_tuned, [0]))
+    Path(".tunedrc").touch()
+    assert next(mesh.map(is_tuned, [0]))
+    # Its values now travel, so that the call needs no files.
+    module = importlib.import_module("tuned")
+    assert next(mesh.map(lambda _: (module.is_tuned, os.uname().nodename), [0])) == (True, "mesh")
+    Path("locked.py").write_text("import os, threading\nlock = os.path.exists('input') and threading.Lock()\n")
+    importlib.invalidate_caches()
+    locked = importlib.import_module("locked")
+    assert next(mesh.map(lambda _: bool(locked.lock), [0]))
 
 
 def test_joblib_shares_its_memory_with_calls():
