@@ -29,6 +29,8 @@ ROOT = HERE.parents[2]
 TARGET = ROOT / os.getenv("CARGO_TARGET_DIR", "target")
 MESH = os.path.abspath(os.getenv("MESH", TARGET / "debug/mesh"))
 GRAPHS = "networkx/classes networkx/algorithms/centrality networkx/linalg networkx/readwrite"
+TOPICS = "calculus diff eigen linalg matrices ode quad rootfinding summation"
+NUMERICS = "mpmath/matrices mpmath/calculus " + " ".join(f"mpmath/tests/test_{it}.py" for it in TOPICS.split())
 
 # For each package of PyPI: the directories to edit, the paths of its tests, and what they need.
 SUITES = {
@@ -40,6 +42,7 @@ SUITES = {
     "blinker": ("src tests", "tests", "pytest-asyncio==1.2.0"),
     "networkx": (GRAPHS, GRAPHS, "numpy scipy"),
     "more-itertools": ("more_itertools", "tests", ""),
+    "mpmath": ("mpmath/matrices mpmath/calculus", NUMERICS, "hypothesis pytest-timeout"),
     "sympy": ("sympy/combinatorics", "sympy/combinatorics", "hypothesis"),
 }
 DEFAULTS = {"verdicts": (list(SUITES)[:6], 50), "times": (list(SUITES)[6:], 9)}
