@@ -81,7 +81,8 @@ pub struct Attempts {
     pub recorder: Recorder,
     /// Its end, or the reason why it could not be run; nothing if it was dropped.
     pub end: Option<Result<Ran, BuildError>>,
-    /// Time at which it got its last place, and the time from then until its end.
+    /// Its last place, the time at which it got that, and the time from then until its end.
+    pub(crate) place: Place,
     pub(crate) started: SystemTime,
     pub(crate) time: Duration,
     pub(crate) turn: Turn,
@@ -113,14 +114,14 @@ impl<C: Caller> Work for Command<C> {
     fn enter(self, session: Session) -> impl Future<Output = Self::Done> {
         let Self { command, options, need, items, recorder, caller } = self;
         let turn = Turn::new(&session, need, items);
-        let started = SystemTime::now();
+        let (place, started, time) = (Place::Here, SystemTime::now(), Duration::ZERO);
         let mut attempts =
-            Attempts { command, options, recorder, end: None, started, time: Duration::ZERO, turn };
+            Attempts { command, options, recorder, end: None, place, started, time, turn };
         async move {
             while attempts.end.is_none()
                 && let Some(place) = attempts.turn.place().await
             {
-                attempts.started = SystemTime::now();
+                (attempts.place, attempts.started) = (place, SystemTime::now());
                 attempts = caller.attempt(place, attempts).await?;
             }
             Ok(attempts)

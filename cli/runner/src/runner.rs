@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use mesh_node::driver::Place;
 use mesh_protocol::sched::offload::{Input, Need, Offloader, Slots};
 use mesh_recorder::{
     BuildError, ErrorKind, Footprint, RecordOptions, RecordedCommand, RecordedEnd, Recorder, Role,
@@ -105,8 +106,17 @@ impl<T: Send + 'static> Runner<T> {
     /// Waits until a command has ended, or until there may be room for another one. With `is_last`, no more commands
     /// follow, so that free cores take back those that no member has started. Cancel-safe.
     pub async fn next(&mut self, is_last: bool) -> Result<Option<Finished<T>>, BuildError> {
+        Ok(self.next_placed(is_last).await?.map(|(finished, _)| finished))
+    }
+
+    /// Like [`next`](Self::next), but also returns the place of the command. [`Place::Elsewhere`] is a sandbox, which has
+    /// no [member](Finished::member) if it is on this machine.
+    pub(crate) async fn next_placed(
+        &mut self,
+        is_last: bool,
+    ) -> Result<Option<(Finished<T>, Place)>, BuildError> {
         let is_idle = self.is_idle();
-        self.next_or(is_last, async move {
+        self.wait(is_last, async move {
             if !is_idle {
                 std::future::pending().await
             }
@@ -120,6 +130,14 @@ impl<T: Send + 'static> Runner<T> {
         is_last: bool,
         other: impl Future<Output = ()>,
     ) -> Result<Option<Finished<T>>, BuildError> {
+        Ok(self.wait(is_last, other).await?.map(|(finished, _)| finished))
+    }
+
+    async fn wait(
+        &mut self,
+        is_last: bool,
+        other: impl Future<Output = ()>,
+    ) -> Result<Option<(Finished<T>, Place)>, BuildError> {
         self.session.board().apply(Input::Last(is_last));
         let signal = tokio::select! {
             biased;
@@ -215,13 +233,13 @@ impl<T> Drop for Runner<T> {
 
 impl<T> Finished<T> {
     /// Frees the place of a command. Of those that were dropped, only a wide one has an end.
-    fn of(tag: T, attempts: Attempts) -> Option<Self> {
-        let Attempts { command, options, end, started, time, mut turn, .. } = attempts;
+    fn of(tag: T, attempts: Attempts) -> Option<(Self, Place)> {
+        let Attempts { command, options, end, place, started, time, mut turn, .. } = attempts;
         let (end, member) = match end.or_else(|| options.cores.map(|_| Ok(Ran::default())))? {
             Ok((end, member)) => (Ok(end), member),
             Err(error) => (Err(error), None),
         };
         let task = Task { tag, command, options, items: std::mem::take(&mut turn.items) };
-        Some(Self { task, started, time, end, member })
+        Some((Self { task, started, time, end, member }, place))
     }
 }

@@ -9,6 +9,7 @@ mod memo;
 mod office;
 mod owner;
 mod priority;
+mod refused_calls;
 mod soak;
 mod submitted;
 mod team_results;

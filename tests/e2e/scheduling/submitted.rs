@@ -200,7 +200,7 @@ fn items_and_tests_run_while_their_owner_is_away() {
 }
 
 /// Waits until the only job has ended, and returns its description.
-fn ended_job(mesh: &MeshHome) -> Value {
+pub(super) fn ended_job(mesh: &MeshHome) -> Value {
     wait_until("the end", || {
         ["succeeded", "failed"].iter().any(|it| jobs(mesh)[0]["state"] == *it)
     });

@@ -8,6 +8,7 @@
 
 use std::cmp::Reverse;
 
+use mesh_node::driver::Place;
 use mesh_recorder::RecordedCommand;
 
 use super::shards::{ARGUMENT_BYTES_MAX, bytes_of};
@@ -65,7 +66,11 @@ impl Run<'_> {
     }
 
     /// Takes the verdicts of the lanes that have succeeded, and queues the others.
-    pub(super) fn on_end_of_lanes(&mut self, finished: Finished<Shard>) -> Result<(), TestError> {
+    pub(super) fn on_end_of_lanes(
+        &mut self,
+        finished: Finished<Shard>,
+        place: Place,
+    ) -> Result<(), TestError> {
         let Finished { task, end, time, member, .. } = finished;
         let (Shard { suite, lanes, .. }, mut end) = (task.tag, end?);
         let kind = &*self.suites[suite].suite.kind;
@@ -75,7 +80,7 @@ impl Run<'_> {
             self.seats.leave(lane.seat.number);
             match outputs.get(&number) {
                 Some(output) => {
-                    self.on_end_of_shard(lane, (&end, output), time, member.as_ref())?
+                    self.on_end_of_shard(lane, (&end, output), time, (place, member.as_ref()))?
                 }
                 None => self.enqueue(lane, Way::Anywhere),
             }

@@ -38,6 +38,7 @@ use std::time::{Duration, Instant};
 
 pub use mesh_events::{DueReason as Reason, TestResult};
 use mesh_events::{Event, Events};
+use mesh_node::driver::Place;
 use mesh_recorder::{BuildError, ErrorKind, InputChecker, Outlines, RecordedEnd, Uncacheable};
 use mesh_store::Store;
 
@@ -353,23 +354,26 @@ impl Run<'_> {
             let is_last = self.waiting.is_empty()
                 && self.suites.iter().all(|run| run.shards.urgency().is_none());
             // A test that was interrupted has not failed.
-            match self.pool.next(is_last).await?.filter(|_| !self.pool.is_halted()) {
-                Some(finished) if finished.task.tag.lanes.is_empty() => {
+            match self.pool.next_placed(is_last).await?.filter(|_| !self.pool.is_halted()) {
+                Some((finished, place)) if finished.task.tag.lanes.is_empty() => {
                     self.seats.leave(finished.task.tag.seat.number);
-                    self.on_end(finished)?;
+                    self.on_end(finished, place)?;
                 }
-                Some(finished) => self.on_end_of_lanes(finished)?,
+                Some((finished, place)) => self.on_end_of_lanes(finished, place)?,
                 None => {}
             }
         }
     }
 
-    fn on_end(&mut self, finished: Finished<Shard>) -> Result<(), TestError> {
+    fn on_end(&mut self, finished: Finished<Shard>, place: Place) -> Result<(), TestError> {
         let Finished { task, end, time, member, .. } = finished;
         let suite = task.tag.suite;
         let (run, mut end) = (&mut self.suites[suite], end.or_else(end_without_start)?);
-        if run.piece.is_some() && (end.is_disturbed || member.is_some()) && end.code != SUCCESS {
-            self.enqueue(task.tag, if end.is_disturbed { Way::Unwatched } else { Way::Here });
+        if run.piece.is_some()
+            && end.code != SUCCESS
+            && let Some(way) = Way::to_confirm(&end, place)
+        {
+            self.enqueue(task.tag, way);
             return Ok(());
         }
         if run.piece.is_some()
@@ -384,7 +388,7 @@ impl Run<'_> {
             return self.on_end_of_piece(suite, piece, end, time, member);
         }
         let output = output_of(&mut end, &*run.suite.kind)?;
-        self.on_end_of_shard(task.tag, (&end, &output), time, member.as_ref())
+        self.on_end_of_shard(task.tag, (&end, &output), time, (place, member.as_ref()))
     }
 
     fn on_end_of_shard(
@@ -392,7 +396,7 @@ impl Run<'_> {
         shard: Shard,
         (end, output): (&RecordedEnd, &str),
         time: Duration,
-        member: Option<&String>,
+        (place, member): (Place, Option<&String>),
     ) -> Result<(), TestError> {
         let (suite, run) = (shard.suite, &mut self.suites[shard.suite]);
         run.shards.end(&shard.tests);
@@ -402,13 +406,12 @@ impl Run<'_> {
         }
         let mut blame = run.blame(&shard.tests, end, output);
         let has_failed = |verdict: Option<Verdict>| verdict.is_none_or(|it| it == Verdict::Failed);
-        if blame.ended.iter().any(|(_, case)| has_failed(case.verdict)) {
-            // The other member may be at fault. The whole shard runs, because a test may fail only after another one.
-            let is_unconfirmed = member.is_some() && !shard.is_submitted;
-            if end.is_disturbed || is_unconfirmed {
-                self.enqueue(shard, if end.is_disturbed { Way::Unwatched } else { Way::Here });
-                return Ok(());
-            }
+        if blame.ended.iter().any(|(_, case)| has_failed(case.verdict))
+            && let Some(way) = Way::to_confirm(end, place)
+        {
+            // The whole shard runs, because a test may fail only after another one.
+            self.enqueue(shard, way);
+            return Ok(());
         }
         // A test may rely on one before it in its file, which a plain run would not leave out.
         let failed = blame.ended.iter().filter(|(_, case)| case.verdict == Some(Verdict::Failed));
@@ -423,7 +426,9 @@ impl Run<'_> {
         let run = &self.suites[suite];
         // A test may have missed something in the sandbox that this machine has.
         let doubted = blame.ended.extract_if(.., |(at, case)| {
-            member.is_some() && case.verdict == Some(Verdict::Skipped) && run.might_run_here(*at)
+            place == Place::Elsewhere
+                && case.verdict == Some(Verdict::Skipped)
+                && run.might_run_here(*at)
         });
         let mut doubted = Vec::from_iter(doubted.map(|(at, _)| at));
         if !doubted.is_empty() {

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
-use mesh_recorder::{RecordOptions, RecordedCommand, Role};
+use mesh_node::driver::Place;
+use mesh_recorder::{RecordOptions, RecordedCommand, RecordedEnd, Role};
 
 use super::kind::Test;
 use super::seats::{Demand, Seat};
@@ -23,8 +24,6 @@ pub(super) struct Shard {
     pub(super) seat: Seat,
     /// Its parts, if they run at the same time, each with a seat of its own.
     pub(super) lanes: Vec<Self>,
-    /// True if a job has run it, whose leader has confirmed a failure on a second machine.
-    pub(super) is_submitted: bool,
     /// True if it gets the variables that the project withholds, because it reads one. It then runs here.
     pub(super) has_withheld: bool,
     /// True if it is not watched, because its tests have the inputs of their last runs unless their verdicts change.
@@ -38,6 +37,19 @@ pub(super) enum Way {
     Here,
     /// Its failure may be due to mesh, so that only the verdict of a plain run counts.
     Unwatched,
+}
+
+impl Way {
+    /// Returns the way in which a failed shard has to run again before its failure counts.
+    ///
+    /// A second sandbox confirms nothing, not even one on this machine: all refuse the same system calls.
+    pub(super) fn to_confirm(end: &RecordedEnd, place: Place) -> Option<Self> {
+        match place {
+            _ if end.is_disturbed => Some(Self::Unwatched),
+            Place::Elsewhere => Some(Self::Here),
+            Place::Here => None,
+        }
+    }
 }
 
 /// A shard that waits for a seat.

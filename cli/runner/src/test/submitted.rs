@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use mesh_node::driver::Place;
+
 use crate::Deferred;
 
 use super::{Run, Shard, TestError};
@@ -22,7 +24,7 @@ impl Run<'_> {
         };
         let first = self.task_of(first);
         let Some(finished) = self.pool.learn_from(first).await? else { return Ok(()) };
-        self.on_end(finished)?;
+        self.on_end(finished, Place::Here)?;
         while let Some(Shard { suite, tests, .. }) = self.next_shard(WIDTH) {
             let (run, task) = (&self.suites[suite], self.task_of(Shard::new(suite, tests)));
             let names = run.tests(&task.tag.tests).into_iter().map(|test| &test.name);
@@ -45,9 +47,8 @@ impl Run<'_> {
         if shard.len() < names.len() || !run.shards.remove(&shard) {
             return Ok(());
         }
-        let shard = Shard { is_submitted: true, ..Shard::new(suite, shard) };
-        match self.pool.adopt(self.task_of(shard), deferred)? {
-            Ok(finished) => self.on_end(finished)?,
+        match self.pool.adopt(self.task_of(Shard::new(suite, shard)), deferred)? {
+            Ok(finished) => self.on_end(finished, Place::Elsewhere)?,
             Err(task) => self.suites[suite].shards.fixed.push_back(task.tag.tests),
         }
         Ok(())
