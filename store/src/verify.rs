@@ -104,9 +104,12 @@ impl Store {
         Ok(report)
     }
 
-    /// Makes this process verify every object and extracted tree again before its next use.
+    /// Makes this process verify every object and extracted tree again before its next use, and creates the
+    /// directories of the store that have vanished.
     pub fn doubt_verified(&self) {
         self.inner().blobs.forget_verified();
+        // The next use of such a directory reports the error.
+        let _ = self.inner().layout.make_directories();
     }
 
     fn verify_one(&self, file: &Candidate, report: &mut VerifyReport) -> Result<(), StoreError> {

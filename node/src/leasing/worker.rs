@@ -10,7 +10,7 @@ use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::claim::{Effect, Input, JobKey};
 use mesh_protocol::sched::credit;
-use mesh_protocol::sched::force::{Failure, FailureClass};
+use mesh_protocol::sched::force::Failure;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::wire::claim::{FromWorker, Lease, SignedReduction, Terms};
 use mesh_protocol::wire::offer::Offer;
@@ -220,6 +220,7 @@ impl Worker {
         self.jobs.remove(&job);
         if fetched.is_err() {
             self.held.remove(&job);
+            self.doubt_store();
         }
         let holds = fetched.as_ref().ok().and_then(|thunk| self.hold(compose::values(thunk).1));
         holds.into_iter().chain([Input::Fetched(job, fetched)]).collect()
@@ -241,7 +242,7 @@ impl Worker {
         if !kept.is_empty() {
             self.send_message(job.stream, FromWorker::Kept(job.lease, kept));
         }
-        if end.as_ref().is_err_and(|failure| failure.class == FailureClass::Program) {
+        if end.is_err() {
             self.doubt_store();
         }
         let failure = end.as_ref().err().map(|failure| Arc::clone(&failure.reason));
@@ -250,7 +251,7 @@ impl Worker {
         Some(Input::Ended(job, end, objects))
     }
 
-    /// Verifies the inputs of the next jobs again, because a damaged one may have made a program fail.
+    /// Verifies the inputs of the next jobs again, because a damaged or lost one may have caused a failure.
     fn doubt_store(&mut self) {
         if self.doubted.is_none_or(|at| at.elapsed() >= DOUBT_EVERY) {
             self.doubted = Some(Instant::now());

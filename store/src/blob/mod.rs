@@ -26,7 +26,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::SystemTime;
 
 use mesh_protocol::limits;
@@ -65,6 +65,8 @@ pub(crate) struct Blobs {
     notices: Arc<Notices>,
     touched: Touched,
     verified: Verified,
+    /// See [`Blobs::losses`].
+    losses: AtomicU64,
     checksums: Checksums,
     stat_cache: StatCache,
     pub(crate) growth: Growth,
@@ -154,6 +156,7 @@ impl Blobs {
             notices,
             touched,
             verified: Verified::default(),
+            losses: AtomicU64::new(0),
             growth,
             single_flight,
             dirty,
@@ -165,8 +168,15 @@ impl Blobs {
         self.touched.epoch()
     }
 
+    /// Returns a number that grows when objects that this process has seen may have vanished. Its marks keep mesh from
+    /// removing them, but not a cleaner of old files.
+    pub(crate) fn losses(&self) -> u64 {
+        self.losses.load(Ordering::Acquire)
+    }
+
     pub(crate) fn forget_verified(&self) {
         self.verified.clear();
+        self.losses.fetch_add(1, Ordering::Release);
     }
 
     /// Begins a new epoch, in which everything used is marked again. Returns the start of the
@@ -234,6 +244,7 @@ impl Blobs {
             },
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 self.forget_touch(FileForm::Blob, digest);
+                self.losses.fetch_add(1, Ordering::Release);
                 Err(StoreError::Missing(digest))
             }
             Err(error) => Err(StoreError::io("look at", &path, error)),

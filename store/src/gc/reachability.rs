@@ -119,11 +119,11 @@ impl Store {
     pub(crate) fn is_complete_tree(&self, name: ValueName, depth: usize) -> bool {
         let inner = self.inner();
         let quarantine = inner.layout.path("quarantine");
-        // An object that a session marked as used can only leave the store through quarantine,
-        // which changes this time.
+        // An object that a session marked as used leaves the store through quarantine, which
+        // changes this time, or is lost.
         let seal = fs::metadata(&quarantine).and_then(|metadata| metadata.modified()).ok();
         // Those marks are valid for one epoch.
-        let seal = (seal, inner.blobs.epoch().number);
+        let seal = (seal, inner.blobs.epoch().number, inner.blobs.losses());
         if inner.complete_trees.has(name, seal) {
             return true;
         }
@@ -148,12 +148,12 @@ fn value_of(entry: &TreeEntry) -> Option<ValueName> {
     }
 }
 
-/// Trees that were found complete. Valid until an object goes to quarantine, or the epoch ends.
+/// Trees that were found complete. Valid until an object goes to quarantine or is lost, or the epoch ends.
 #[derive(Default, Debug)]
 pub(crate) struct CompleteTrees(Mutex<(Seal, HashSet<ValueName>)>);
 
-/// Time of the last change of the quarantine, and number of the epoch.
-type Seal = (Option<SystemTime>, u64);
+/// Time of the last change of the quarantine, number of the epoch, and number of losses.
+type Seal = (Option<SystemTime>, u64, u64);
 
 impl CompleteTrees {
     fn has(&self, name: ValueName, seal: Seal) -> bool {

@@ -67,7 +67,7 @@ impl Layout {
         }
     }
 
-    fn make_directories(&self) -> Result<(), StoreError> {
+    pub(crate) fn make_directories(&self) -> Result<(), StoreError> {
         DIRECTORIES.iter().try_for_each(|name| sys::create_directory(&self.path(name)))
     }
 

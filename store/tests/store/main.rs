@@ -665,6 +665,25 @@ fn collection_keeps_pinned_objects_and_those_in_use() {
 }
 
 #[test]
+fn a_tree_is_incomplete_once_the_loss_of_an_entry_is_noticed_or_suspected() {
+    for is_noticed in [true, false] {
+        let home = tempfile::tempdir().unwrap();
+        let store = open(home.path());
+        let entry = store.put_bytes(b"entry").unwrap();
+        let file = TreeEntry::File { name: ValueName(entry), executable: false };
+        let tree = Tree::new(BTreeMap::from([("file".to_owned(), file)])).unwrap();
+        let tree = store.put_tree_value(&tree).unwrap();
+        assert!(store.contains_tree(tree));
+        std::fs::remove_file(blob_path(&store, entry)).unwrap();
+        match is_noticed {
+            true => assert!(store.tree_directory(tree).unwrap_err().is_missing()),
+            false => store.doubt_verified(),
+        }
+        assert!(!store.contains_tree(tree), "{is_noticed}");
+    }
+}
+
+#[test]
 fn renewing_a_session_releases_objects_used_two_renewals_ago() {
     let home = tempfile::tempdir().unwrap();
     let store = open(home.path());

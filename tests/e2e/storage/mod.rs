@@ -7,6 +7,7 @@ mod full_disk;
 mod killed_builds;
 mod killed_nodes;
 mod locked;
+mod lost_files;
 mod network_home;
 mod quota;
 mod shared_store;
