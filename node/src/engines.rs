@@ -66,4 +66,8 @@ impl Engine for Engines {
         state.current.freeze_guests(is_frozen);
         state.retired.iter().filter_map(Weak::upgrade).for_each(|it| it.freeze_guests(is_frozen));
     }
+
+    fn can_watch(&self) -> bool {
+        self.current().can_watch()
+    }
 }

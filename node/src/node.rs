@@ -29,7 +29,7 @@ use mesh_protocol::wire::admission::{Roles, Verifier as _};
 use mesh_protocol::wire::claim::Capabilities;
 use mesh_protocol::wire::roster::Profile;
 use mesh_sandbox::engine::memory_bytes;
-use mesh_sandbox::{BestEngine, EngineChoice, EngineError, SandboxEngine, SandboxOptions};
+use mesh_sandbox::{BestEngine, Engine, EngineChoice, EngineError, SandboxEngine, SandboxOptions};
 use mesh_store::Store;
 use mesh_store::record_store::RecordStore;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -576,7 +576,13 @@ fn notes_on(engine: &BestEngine) -> Vec<String> {
         let weaker = if it > Isolation::Mapped { " or mapped" } else { "" };
         format!("only members that have joined with --min-isolation {it}{weaker} send steps here")
     });
-    engine.fallback_note().or(chosen).into_iter().chain(weak).chain(devices).collect()
+    let is_blind = engine.isolation() == Some(Isolation::Sandbox) && !engine.can_watch();
+    let blind = is_blind.then(|| {
+        "this machine cannot watch system calls, so it runs steps with known inputs, but no commands \
+         or tests of other members; see `mesh doctor`"
+            .to_owned()
+    });
+    engine.fallback_note().or(chosen).into_iter().chain(weak).chain(blind).chain(devices).collect()
 }
 
 /// Publishes the objects and reductions that other processes add to the store, or added before this

@@ -47,6 +47,11 @@ pub trait Engine: Send + Sync {
     /// Stops the processes of all [guests](SandboxJob::is_guest), or lets them continue. The time between does not
     /// count towards their limits.
     fn freeze_guests(&self, _is_frozen: bool) {}
+
+    /// Returns true if a job can watch the system calls of its processes, as that of a command does. May block.
+    fn can_watch(&self) -> bool {
+        true
+    }
 }
 
 /// Permission for the program of a job to start.

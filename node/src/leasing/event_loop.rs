@@ -87,6 +87,8 @@ impl LeasingLoop {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
         let first_offer = u64::try_from(since.as_micros()).unwrap_or(0);
         let settings = Settings::of(parts.capabilities, parts.seed);
+        let (member, runs_commands) =
+            (Member::new(&settings, parts.policy, first_offer), engine.can_watch());
         let executor = ThunkExecutor {
             store,
             engine,
@@ -108,10 +110,11 @@ impl LeasingLoop {
                 verifier,
                 transfers: executor.transfers.clone(),
                 inbox,
+                runs_commands,
             },
 
             watcher: parts.watcher,
-            member: Member::new(&settings, parts.policy, first_offer),
+            member: if runs_commands { member } else { member.without_commands() },
             overseer: Overseer::new(
                 executor.clone(),
                 credit.clone(),

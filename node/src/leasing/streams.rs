@@ -12,6 +12,7 @@ use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::force::FailureClass;
 use mesh_protocol::wire::claim::{
     FromRequester, FromWorker, InlineObject, LeaseFailure, LeaseId, Open, keeper_mark,
+    no_commands_mark,
 };
 use mesh_store::Store;
 use parking_lot::Mutex;
@@ -53,6 +54,8 @@ pub(super) struct ClaimStreams {
     /// Counts inlined bytes, and records peers that break rules.
     pub(super) transfers: Transfers,
     pub(super) inbox: mpsc::WeakSender<LeasingMessage>,
+    /// True if the engine of this node can run watched commands.
+    pub(super) runs_commands: bool,
 }
 
 impl ClaimStreams {
@@ -109,8 +112,9 @@ impl ClaimStreams {
         let stream = opening.await?.map_err(io::Error::other)?;
         let (read, mut write) = tokio::io::split(stream);
         // The trees of an offer leave room for the marks.
-        const _: () = assert!(limits::OFFER_TREES + 3 <= limits::CLAIM_HOLDS);
+        const _: () = assert!(limits::OFFER_TREES + 4 <= limits::CLAIM_HOLDS);
         open.holds.extend([keeper_mark(), super::early_mapping::mark()]);
+        open.holds.extend((!self.runs_commands).then(no_commands_mark));
         send(&mut write, FromWorker::Open(open).encode()).await?;
         tokio::select! {
             ended = self.read_requester(id, peer, read) => ended,

@@ -100,6 +100,12 @@ pub fn keeper_mark() -> ValueName {
     ValueName::of(b"mesh claim: this worker accepts terms")
 }
 
+/// Returns the name with which a worker shows, in [`Open::holds`], that it cannot run watched commands. Requesters up to
+/// release 0.3.0 ignore it, and get a failure of the machine for such a lease.
+pub fn no_commands_mark() -> ValueName {
+    ValueName::of(b"mesh claim: this worker cannot watch commands")
+}
+
 /// Additions to the next lease.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Terms {

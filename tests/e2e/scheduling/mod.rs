@@ -1,5 +1,6 @@
 //! Work and results that pass between members.
 
+mod below_listener;
 mod chaos;
 mod keepers;
 mod killed_requester;

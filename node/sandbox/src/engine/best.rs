@@ -75,4 +75,8 @@ impl Engine for BestEngine {
     fn freeze_guests(&self, is_frozen: bool) {
         self.working().into_iter().for_each(|engine| engine.freeze_guests(is_frozen));
     }
+
+    fn can_watch(&self) -> bool {
+        self.working().is_some_and(Engine::can_watch)
+    }
 }

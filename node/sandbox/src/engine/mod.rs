@@ -129,6 +129,18 @@ struct EngineState {
     sandbox_failure: Option<String>,
 }
 
+impl EngineState {
+    fn can_watch(&self) -> bool {
+        match self.isolation {
+            // A job installs a listener of its own, and inherits from this process whatever prevents that.
+            Isolation::Sandbox => mesh_watch::is_available(),
+            // The broker has the listener, and passes the calls on.
+            Isolation::Container | Isolation::Bare => true,
+            Isolation::Mapped => false,
+        }
+    }
+}
+
 impl Drop for EngineState {
     fn drop(&mut self) {
         self.resting.clear();
@@ -307,6 +319,10 @@ impl Engine for SandboxEngine {
     fn freeze_guests(&self, is_frozen: bool) {
         self.0.guests.freeze(is_frozen);
     }
+
+    fn can_watch(&self) -> bool {
+        self.0.can_watch()
+    }
 }
 
 /// Starts the first engine that works among those that the options allow. Also returns why it is not that of sandboxes.
@@ -386,6 +402,9 @@ fn launch(
     }
     if state.isolation == Isolation::Mapped && has_queries(&job.thunk) {
         return Err(EngineError::NeedsSandbox("asks for its files while it runs".to_owned()));
+    }
+    if has_queries(&job.thunk) && !state.can_watch() {
+        return Err(EngineError::Build("watch a command there; see `mesh doctor`".into()));
     }
     let idle_launcher = state.idle_launcher.as_ref().filter(|_| job.is_guest);
     let launcher = idle_launcher.unwrap_or(&state.launcher);

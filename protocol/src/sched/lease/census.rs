@@ -25,8 +25,8 @@ enum Part {
 /// The slots of the claimants, by their part in the probation.
 #[derive(Default)]
 pub(super) struct Census {
-    /// Class and audience of the tasks for which the parts hold.
-    subject: Option<(ResourceClass, Option<Arc<Audience>>)>,
+    /// Class of the tasks for which the parts hold, true if they are commands, and their audience.
+    subject: Option<(ResourceClass, bool, Option<Arc<Audience>>)>,
     parts: BTreeMap<ClaimantId, Part>,
     pub(super) stale: Changes<ClaimantId>,
     trusted: usize,
@@ -76,7 +76,7 @@ impl Schedule {
     /// Counts the slots that may run a public task without ballots.
     pub(super) fn take_census(&mut self, now: Time, run: RunId) {
         let Some(task) = self.table.task(run) else { return };
-        let subject = Some((task.class, self.verifier.audience(run).cloned()));
+        let subject = Some((task.class, task.is_command, self.verifier.audience(run).cloned()));
         let stale = self.census.stale.take().filter(|_| self.census.subject == subject);
         let stale = stale.unwrap_or_else(|| {
             self.census = Census { subject, ..Census::default() };

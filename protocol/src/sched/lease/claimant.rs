@@ -22,14 +22,16 @@ pub enum ClaimantId {
 
 /// Known state of a claimant.
 #[derive(Debug)]
-pub(super) struct Claimant {
+pub(in crate::sched) struct Claimant {
     /// `None` for this machine.
     pub(super) peer: Option<PeerId>,
     /// Name of the member; empty if it is unknown.
     pub(super) name: String,
     /// Its ticket, if it is a volunteer.
     pub(super) cohort: Option<Cohort>,
-    pub(super) capabilities: Capabilities,
+    pub(in crate::sched) capabilities: Capabilities,
+    /// False if its jobs cannot watch system calls, as those of [commands](super::Input::Command) do.
+    pub(in crate::sched) runs_commands: bool,
     pub(super) window: Window,
     /// See [`Progress::reserve`](crate::wire::claim::Progress::reserve).
     pub(super) reserve: u32,
@@ -73,6 +75,7 @@ impl Claimant {
             name: String::new(),
             cohort: None,
             capabilities,
+            runs_commands: true,
             window,
             reserve: 0,
             relieves_from: now,

@@ -105,10 +105,7 @@ impl Schedule {
         !self.record.has_real_failures()
             && !self.record.has_failed(task.name, None)
             && self.table.own_cores() < self.check_slots
-            && self
-                .table
-                .claimant(ClaimantId::Own)
-                .is_some_and(|own| task.class.fits(&own.capabilities))
+            && self.table.claimant(ClaimantId::Own).is_some_and(|own| task.fits(own))
     }
 
     /// Returns true if a claimant must not get a task, because of a failure that is not confirmed.

@@ -60,7 +60,7 @@ impl Leases {
             let task = &self.schedule.table.tasks()[&granted.run];
             let could = |it: &Claimant| {
                 self.schedule.table.slots_for(task, it) > 0
-                    && task.class.fits(&it.capabilities)
+                    && task.fits(it)
                     && self.schedule.verifier.admits(task.run, it)
             };
             if !task.leases.is_empty() || self.schedule.table.claimants().values().any(could) {

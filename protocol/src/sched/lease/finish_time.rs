@@ -168,7 +168,7 @@ impl Schedule {
 
     /// Returns true if a claimant gets a task as soon as it has a free slot.
     fn would_take(&self, now: Time, task: &Task, (id, claimant): (ClaimantId, &Claimant)) -> bool {
-        task.class.fits(&claimant.capabilities)
+        task.fits(claimant)
             && self.verifier.admits(task.run, claimant)
             && !self.record.has_failed(task.name, claimant.peer)
             && !self.awaits_confirmation(task, claimant)

@@ -265,9 +265,6 @@ impl Granter {
 
     /// Runs the doubted thunks here that no claimant would get, even if the builds want no slots of this machine.
     fn grant_checks(&mut self, schedule: &mut Schedule, now: Time, effects: &mut Vec<Effect>) {
-        let Some(own) = schedule.table.claimant(ClaimantId::Own).map(|own| own.capabilities) else {
-            return;
-        };
         if schedule.verifier.doubts.is_empty() {
             return;
         }
@@ -294,7 +291,8 @@ impl Granter {
                 }
                 continue;
             }
-            if schedule.check_slots > 0 && task.class.fits(&own) {
+            let own = schedule.table.claimant(ClaimantId::Own);
+            if schedule.check_slots > 0 && own.is_some_and(|own| task.fits(own)) {
                 schedule.grant(now, run, ClaimantId::Own, effects);
             } else if since + limits::LOCAL_FALLBACK <= now {
                 let failure =

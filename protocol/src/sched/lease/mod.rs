@@ -392,9 +392,10 @@ impl Leases {
         }
     }
 
-    pub(super) fn capabilities_mut(&mut self) -> Option<&mut Capabilities> {
+    /// Returns this machine, for a change of what it can run.
+    pub(super) fn own_mut(&mut self) -> Option<&mut claimant::Claimant> {
         self.idle.invalidate();
-        Some(&mut self.schedule.table.claimant_mut(ClaimantId::Own)?.capabilities)
+        self.schedule.table.claimant_mut(ClaimantId::Own)
     }
 
     /// Applies one input and appends its effects.

@@ -15,7 +15,7 @@ use crate::time::{Span, Time};
 use crate::wire::admission::Grant;
 use crate::wire::claim::{
     FromRequester, FromWorker, KeptOutputs, LeaseId, Open, Progress, Receipt, Window, keeper_mark,
-    progress_mark,
+    no_commands_mark, progress_mark,
 };
 
 /// Interval at which the workers claim again that a full requester has refused.
@@ -59,6 +59,7 @@ impl Leases {
                     let request = FromRequester::Report { resumes: claimant.resumes };
                     effects.push(Effect::Send(stream, request));
                 }
+                claimant.runs_commands = !open.holds.contains(&no_commands_mark());
                 claimant.speed = self.schedule.record.history().speed(Some(peer));
                 open.holds.into_iter().for_each(|name| claimant.holds.insert(name));
                 self.schedule.table.claimants_mut().insert(stream, claimant);

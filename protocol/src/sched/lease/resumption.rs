@@ -154,7 +154,7 @@ impl Schedule {
         let Some(&(to, started)) = self.resumption.orphans.get(&hint) else { return };
         let accepts = |it: &Claimant| {
             it.leases.len() < limits::CLAIM_LEASES
-                && task.class.fits(&it.capabilities)
+                && task.fits(it)
                 && self.verifier.admits(run, it)
                 && !self.record.has_failed(task.name, it.peer)
         };

@@ -255,7 +255,7 @@ impl Schedule {
     /// Returns true if a claimant would get a task when it has a free slot.
     pub(super) fn could_run(&self, now: Time, task: &Task, claimant: &Claimant) -> bool {
         self.table.slots_for(task, claimant) > 0
-            && task.class.fits(&claimant.capabilities)
+            && task.fits(claimant)
             && !self.is_resting(now, claimant)
             && self.verifier.admits(task.run, claimant)
     }
@@ -303,15 +303,15 @@ impl Schedule {
         let Some((_, bound)) = self.free_cores_of(now, claimant, target) else {
             return false;
         };
-        task.class.fits(&claimant.capabilities)
-            && self.suits(now, task, claimant, bound)
+        self.suits(now, task, claimant, bound)
             && !self.yields(run, claimant_id)
             && !self.is_withheld(now, task, claimant)
     }
 
     /// Returns true if a claimant may get a task, and has the devices and the cores below `bound` for it.
     pub(super) fn suits(&self, now: Time, task: &Task, claimant: &Claimant, bound: u32) -> bool {
-        self.table.has_room(task, claimant, bound)
+        task.fits(claimant)
+            && self.table.has_room(task, claimant, bound)
             && self.table.has_devices(claimant, task.class)
             && !self.is_avoided(now, task, claimant)
             && !self.awaits_confirmation(task, claimant)

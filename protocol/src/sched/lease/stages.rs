@@ -142,7 +142,7 @@ impl Schedule {
                 .values()
                 .any(|it| self.table.slots_for(task, it) > 0 && is_so(it))
         };
-        let fits = |it: &Claimant| task.class.fits(&it.capabilities);
+        let fits = |it: &Claimant| task.fits(it);
         let could_run = |it: &Claimant| self.could_run(now, task, it);
         let is_free = |it: &Claimant| it.cores < it.window.slots && could_run(it);
         match () {

@@ -94,9 +94,7 @@ impl Schedule {
         let could = |it: &Claimant| {
             it.peer.is_some()
                 && it.window.slots > 0
-                && task.is_some_and(|task| {
-                    task.class.fits(&it.capabilities) && self.verifier.admits(run, it)
-                })
+                && task.is_some_and(|task| task.fits(it) && self.verifier.admits(run, it))
         };
         own.free()
             .is_some_and(|free| own.guests().contains(&run) && self.table.guest_cores() >= free)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::claimant::ClaimantId;
+use super::claimant::{Claimant, ClaimantId};
 use super::confirmation::Unconfirmed;
 use super::copies::Purpose;
 use super::outputs::InputPlaces;
@@ -140,6 +140,11 @@ impl Task {
             session: None,
             thunk,
         }
+    }
+
+    /// Returns true if the machine of a claimant is able to run it.
+    pub(super) fn fits(&self, claimant: &Claimant) -> bool {
+        self.class.fits(&claimant.capabilities) && (claimant.runs_commands || !self.is_command)
     }
 
     /// Returns true if the receipt is for this thunk, with all required outputs and no undeclared ones.

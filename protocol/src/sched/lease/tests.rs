@@ -1,6 +1,7 @@
 //! Tests of the lease machine, one situation at a time. `tests/cluster` tests all machines
 //! together.
 
+mod commands;
 mod confirmation;
 mod crowds;
 mod custody;

@@ -84,7 +84,7 @@ impl Schedule {
             || self.table.own_slots(task) == 0
             || task.inputs.absent_bytes > 0
             || self.preference.includes(worker.peer)
-            || !task.class.fits(&own.capabilities)
+            || !task.fits(own)
         {
             return false;
         }

@@ -163,6 +163,14 @@ impl Member {
         Self { has_exclusive_cores: true, ..self }
     }
 
+    /// Keeps the own watched commands off the slots of a new member, whose jobs cannot watch system calls.
+    pub fn without_commands(mut self) -> Self {
+        if let Some(own) = self.requester.as_mut().and_then(|it| it.leases.own_mut()) {
+            own.runs_commands = false;
+        }
+        self
+    }
+
     /// Prepares a new member for a simulator. Its random delays then do not depend on the number of
     /// heartbeats and offers that it receives.
     pub fn simulated(mut self, simulation: Simulation) -> Self {
@@ -191,7 +199,8 @@ impl Member {
     /// Changes the size of this machine. Requesters learn it with the next claim stream. The number of cores only grows,
     /// because waiting leases may need them; [`Input::Share`] limits their use.
     pub fn resize(&mut self, cores: u32, memory_mib: u64) {
-        let own = self.requester.as_mut().and_then(|it| it.leases.capabilities_mut());
+        let own =
+            self.requester.as_mut().and_then(|it| Some(&mut it.leases.own_mut()?.capabilities));
         for machine in own.into_iter().chain([self.claims.capabilities_mut()]) {
             (machine.cores, machine.memory_mib) = (machine.cores.max(cores), memory_mib);
         }
