@@ -1,15 +1,21 @@
 //! Checks the wording, the dependencies and the layout of the source tree. These tests start no process.
 
 mod imports;
+mod shape;
+mod source;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use self::imports::Imports;
+use self::shape::Faults;
 
 /// Maximum length of a source file, in lines.
 const LINES_MAX: usize = 800;
+
+/// List of the import cycles and the large types that are tolerated.
+const KNOWN_FAULTS: &str = "tests/e2e/tidy/known-faults";
 
 /// Entries that the root of the source tree may have, in addition to dotfiles.
 const TOP_LEVEL: &[&str] = &[
@@ -96,11 +102,9 @@ fn crates_depend_on_each_other_as_drawn_in_the_architecture() {
         solid.extend((arrow == "-->").then_some((from, to)));
     }
 
-    let workspace = read("Cargo.toml").unwrap();
-    let members = workspace.split("members = [").nth(1).unwrap().split(']').next().unwrap();
     let mut crates = Vec::new();
-    for member in members.split('"').skip(1).step_by(2) {
-        let manifest = read(Path::new(member).join("Cargo.toml")).unwrap();
+    for member in members() {
+        let manifest = read(Path::new(&member).join("Cargo.toml")).unwrap();
         let name = manifest.split('"').nth(1).unwrap();
         assert!(arrows.contains_key(name), "docs/internals/architecture.md does not draw {name}");
         let mut reached = vec![name];
@@ -128,12 +132,7 @@ fn crates_depend_on_each_other_as_drawn_in_the_architecture() {
 /// The documentation of the crate has the layers in a table, the lowest first.
 #[test]
 fn the_recorder_has_layers_and_no_ring() {
-    let directory = Path::new("cli/recorder/src");
-    let sources = files().into_iter().filter_map(|path| {
-        let name = path.strip_prefix(directory).ok()?.to_str()?.strip_suffix(".rs")?;
-        Some((name.to_owned(), read(&path)?))
-    });
-    let sources = BTreeMap::from_iter(sources);
+    let sources = sources_of("cli/recorder", &files());
     let rows =
         sources["lib"].lines().filter_map(|line| line.strip_prefix("//! | `")?.split_once("` |"));
     let layers = Vec::from_iter(rows.map(|(names, _)| Vec::from_iter(names.split("`, `"))));
@@ -142,6 +141,32 @@ fn the_recorder_has_layers_and_no_ring() {
     let imports = Imports::of(&sources);
     assert_eq!(imports.against(&layers), [""; 0], "see the layers in cli/recorder/src/lib.rs");
     assert_eq!(imports.ring(), None, "move what these modules share into one of its own");
+}
+
+/// `MESH_TESTS_UPDATE=1` removes the mended faults from the list. It adds none, unless it finds no list.
+#[test]
+fn import_cycles_and_large_types_only_shrink() {
+    let (files, mut found) = (files(), Faults::default());
+    members().iter().for_each(|member| found.add_crate(member, &sources_of(member, &files)));
+    let (path, updates) =
+        (root().join(KNOWN_FAULTS), std::env::var_os("MESH_TESTS_UPDATE").is_some());
+    if updates && !path.exists() {
+        fs::write(&path, found.to_string()).unwrap();
+    }
+    let known = Faults::parse(&read(KNOWN_FAULTS).unwrap());
+    let new = found.beyond(&known).join("\n");
+    assert!(
+        new.is_empty(),
+        "move what the modules of a cycle share into one of its own, and split a large type:\n{new}"
+    );
+    if updates {
+        return fs::write(&path, found.to_string()).unwrap();
+    }
+    let mended = known.beyond(&found).join("\n");
+    assert!(
+        mended.is_empty(),
+        "these have shrunk; run this test with MESH_TESTS_UPDATE=1:\n{mended}"
+    );
 }
 
 #[test]
@@ -231,6 +256,23 @@ fn files() -> Vec<PathBuf> {
         }
     }
     files
+}
+
+/// Returns the directories of the workspace's crates.
+fn members() -> Vec<String> {
+    let workspace = read("Cargo.toml").unwrap();
+    let members = workspace.split("members = [").nth(1).unwrap().split(']').next().unwrap();
+    members.split('"').skip(1).step_by(2).map(str::to_owned).collect()
+}
+
+/// Returns the texts of a crate's sources among these files, by their paths below `src` without the extension.
+fn sources_of(member: &str, files: &[PathBuf]) -> BTreeMap<String, String> {
+    let directory = Path::new(member).join("src");
+    let sources = files.iter().filter_map(|path| {
+        let name = path.strip_prefix(&directory).ok()?.to_str()?.strip_suffix(".rs")?;
+        Some((name.to_owned(), read(path)?))
+    });
+    sources.collect()
 }
 
 /// Returns the unwanted phrases in a text: line, phrase and what to write instead.

@@ -5,16 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::source::{expand, modules, tokens};
+
 /// The modules that each module imports, by paths such as `crate::a::b`.
 pub(super) struct Imports(BTreeMap<String, BTreeSet<String>>);
 
 impl Imports {
     /// Reads the texts of files, by their paths below `src` without the extension.
     pub(super) fn of(sources: &BTreeMap<String, String>) -> Self {
-        let sources = sources
-            .iter()
-            .filter(|(file, _)| !file.ends_with("/tests") && !file.ends_with("_tests"));
-        let modules = BTreeMap::from_iter(sources.map(|(file, text)| (module_of(file), text)));
+        let modules = modules(sources);
         // The longest beginning of a path that is a file.
         let file_of = |path: Vec<&str>| {
             (1..=path.len())
@@ -22,8 +21,7 @@ impl Imports {
                 .map(|end| path[..end].join("::"))
                 .find(|it| modules.contains_key(it))
         };
-        let imports = modules.iter().map(|(module, text)| {
-            let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        let imports = modules.iter().map(|(module, code)| {
             let files = paths(module, &tokens(code)).into_iter().filter_map(file_of);
             (module.clone(), files.filter(|it| it != module).collect())
         });
@@ -70,13 +68,6 @@ impl Imports {
     }
 }
 
-fn module_of(file: &str) -> String {
-    match file {
-        "lib" => "crate".to_owned(),
-        _ => format!("crate::{}", file.trim_end_matches("/mod").replace('/', "::")),
-    }
-}
-
 fn layer_of(module: &str) -> Option<&str> {
     module.split("::").nth(1)
 }
@@ -89,7 +80,7 @@ fn paths<'a>(module: &'a str, tokens: &[&'a str]) -> Vec<Vec<&'a str>> {
         match rest {
             ["mod", name, ";", ..] => found.push(module.split("::").chain([*name]).collect()),
             ["crate" | "super", "::", ..] => {
-                rest = expand(module.split("::").collect(), rest, &mut found);
+                rest = expand(module.split("::").collect(), rest, &mut |path, _| found.push(path));
                 continue;
             }
             [] => return found,
@@ -97,67 +88,6 @@ fn paths<'a>(module: &'a str, tokens: &[&'a str]) -> Vec<Vec<&'a str>> {
         }
         rest = &rest[1..];
     }
-}
-
-/// Adds the paths of a tree such as `a::{b, c::d}`, which continues `path`. Returns the tokens after it.
-fn expand<'a, 't>(
-    mut path: Vec<&'a str>,
-    tokens: &'t [&'a str],
-    found: &mut Vec<Vec<&'a str>>,
-) -> &'t [&'a str] {
-    let mut rest = &tokens[1..];
-    match tokens[0] {
-        "{" => {
-            while rest[0] != "}" {
-                rest = expand(path.clone(), rest, found);
-                rest = rest.strip_prefix(&[","]).unwrap_or(rest);
-            }
-            return &rest[1..];
-        }
-        "crate" => path.truncate(1),
-        "super" => path.truncate(path.len() - 1),
-        name => path.push(name),
-    }
-    if let ["::", rest @ ..] = rest {
-        return expand(path, rest, found);
-    }
-    found.push(path);
-    if let ["as", _, rest @ ..] = rest { rest } else { rest }
-}
-
-/// Splits code into words, `::` and single characters. A comment is left out, and a literal is one token.
-fn tokens(code: &str) -> Vec<&str> {
-    let is_word = |it: char| it.is_alphanumeric() || it == '_';
-    let mut tokens = Vec::new();
-    let mut rest = code.trim_start();
-    while let Some(first) = rest.chars().next() {
-        let through = |start: usize, end: &str| {
-            rest[start..].find(end).map_or(rest.len(), |at| start + at + end.len())
-        };
-        let length = match rest.as_bytes() {
-            [b'/', b'/', ..] => through(2, "\n"),
-            [b'/', b'*', ..] => through(2, "*/"),
-            [b'r', b'#', b'"', ..] => through(3, "\"#"),
-            [b'r', b'"', ..] => through(2, "\""),
-            [b'\'', b'\\', ..] => through(3, "'"),
-            [b'\'', _, b'\'', ..] => 3,
-            [b':', b':', ..] => 2,
-            text @ [b'"', ..] => {
-                let mut at = 1;
-                while text[at] != b'"' {
-                    at += if text[at] == b'\\' { 2 } else { 1 };
-                }
-                at + 1
-            }
-            _ if is_word(first) => rest.find(|it| !is_word(it)).unwrap_or(rest.len()),
-            _ => first.len_utf8(),
-        };
-        if !rest.starts_with("//") && !rest.starts_with("/*") {
-            tokens.push(&rest[..length]);
-        }
-        rest = rest[length..].trim_start();
-    }
-    tokens
 }
 
 /// Returns the imports of a small crate, in which `low/a.rs` has this text.
