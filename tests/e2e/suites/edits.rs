@@ -100,6 +100,20 @@ fn a_test_depends_on_those_before_it_and_gets_them_if_it_needs_them() {
 }
 
 #[test]
+fn a_failure_that_an_earlier_test_causes_returns_with_its_edit() {
+    let library = "SEEN = []\ndef value():\n return 1\n";
+    let text = "import lib\ndef test_a(): assert lib.value()\ndef test_b(): assert not lib.SEEN\n";
+    let Some(project) = pytest_with(&[("lib.py", library), ("test_x.py", text)]) else { return };
+    let mesh = MeshHome::new();
+    for _ in 0..2 {
+        test(&project, &mesh, "-j1").0.ok();
+        project.edit("sed -i 's/return 1/return not SEEN.append(1)/' lib.py");
+        assert_eq!(test(&project, &mesh, "-j1").failed(), ["test_x.py::test_b"]);
+        project.edit("sed -i 's/return .*/return 1/' lib.py");
+    }
+}
+
+#[test]
 fn doctests_depend_on_their_text_and_on_the_functions_that_they_enter() {
     let module = |name: &str| {
         format!("def {name}():\n '>>> {name}()\\n1'\n return 1\ndef other():\n '>>> 2\\n2'\n")

@@ -71,7 +71,8 @@ impl Record {
     }
 
     /// Keeps what this call has replaced of the record `before`.
-    pub(super) fn keep_earlier(&mut self, before: Self, checker: &mut InputChecker) {
+    pub(super) fn keep_earlier(&mut self, mut before: Self, checker: &mut InputChecker) {
+        before.beside_failures().iter().for_each(|name| _ = before.runs.remove(name));
         let mut counts = BTreeMap::new();
         let (mut listings, mut total) = (0, 0);
         let mut states = std::mem::take(&mut self.earlier);

@@ -223,6 +223,14 @@ impl Record {
             .collect()
     }
 
+    /// Returns the tests in files with a failure. One that has passed may have caused it, so that nobody may reuse its
+    /// verdict and run the failed one alone.
+    pub(super) fn beside_failures(&self) -> Vec<String> {
+        let files = self.files_with_failures(&Vec::from_iter(0..self.tests.len()));
+        let is_beside = |test: &&Test| test.file.as_ref().is_some_and(|it| files.contains(it));
+        self.tests.iter().filter(is_beside).map(|test| test.name.clone()).collect()
+    }
+
     /// Replaces the last run of a test.
     pub(super) fn add(&mut self, name: String, run: LastRun) {
         self.ran.insert(name.clone());
@@ -250,6 +258,7 @@ impl Record {
         }
         let is_general = |run: &LastRun| run.session.values().all(Option::is_none);
         self.shared.retain(|name| self.runs.get(name).is_some_and(is_general));
+        self.beside_failures().iter().for_each(|name| _ = self.shared.remove(name));
         self.keep_earlier(*before, checker);
         self.save(store)
     }
