@@ -8,6 +8,7 @@ pub mod flows;
 pub mod host;
 mod needs;
 mod nondeterminism;
+mod npm;
 pub(crate) mod options;
 pub(crate) mod output;
 pub(crate) mod overlap;

@@ -20,6 +20,7 @@ use mesh_watch::{Change, Peer, Pid, SystemCall, read_arguments};
 use super::dependencies::DependencyFinder;
 use super::files::FileTrace;
 use super::nondeterminism::NondeterminismFinder;
+use super::npm;
 use super::overlap::Claims;
 use super::probe::Probe;
 use super::profiles::Profiles;
@@ -139,6 +140,11 @@ impl<S: Supply> Trace<S> {
             && let Some(verdict) = Verdict::decode(path)
         {
             return self.nondeterminism.conclude(pid, verdict);
+        }
+        // A sandbox would lose the logs.
+        let is_here = self.files.supplier().is_none();
+        if npm::checks_address(pid, call) || is_here && npm::keeps_logs(pid, call) {
+            return;
         }
         // Its changes concern other commands even if its own result is uncacheable.
         self.claims.add_call(call);
@@ -306,10 +312,6 @@ impl<S: Supply> Trace<S> {
             }
             Effect::None if self.is_test => return,
             Effect::None => return self.nondeterminism.open_device(pid, &place),
-            // npm only checks its setting `local-address`. Its scripts run in processes with other names.
-            Effect::Volatile if place == Path::new("/sys/class/net") && name_of(pid) == "npm" => {
-                return;
-            }
             // bash only looks whether it has a terminal.
             Effect::Volatile if place == Path::new(TERMINAL) && has(libc::O_NONBLOCK) => return,
             // The compiler of a doctest asks for its width before it prints a message.
