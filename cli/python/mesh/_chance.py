@@ -7,6 +7,7 @@ without the rest of the package, the whole program is one call.
 
 from __future__ import annotations
 
+import _imp
 import os
 import posix
 import sys
@@ -38,6 +39,10 @@ STARTS = ("os.exec", "os.posix_spawn", "os.system", "subprocess.Popen")
 
 #: Packages whose machine code has no generator but those that the probe watches.
 WATCHED = ("numpy",)
+
+
+#: Name and file of each module in machine code since the probe has started. OpenCV removes its own from `sys.modules`.
+_extensions: list[tuple[str, object]] = []
 
 
 def _is_installed(file: str) -> bool:
@@ -94,6 +99,7 @@ class Chance:
             setattr(time, name, self._dating(getattr(time, name), most))
         for name in (*TIMERS, *(f"{name}_ns" for name in TIMERS)):
             setattr(time, name, _Watched(getattr(time, name), lambda _: self._doubt()))
+        vars(_imp)["create_dynamic"] = _Watched(_imp.create_dynamic, _on_extension)
         for name, hook in self.hooks.items():
             # A file of `site-packages` may have imported it.
             if name in sys.modules:
@@ -277,14 +283,20 @@ def _has_date_word(item: Any) -> bool:
     return any(map(_has_date_word, item if type(item) is tuple else getattr(item, "co_consts", ())))
 
 
+def _on_extension(arguments: tuple[Any, ...]) -> None:
+    _extensions.append((arguments[0].name, arguments[0].origin))
+
+
 def has_unwatched_code() -> bool:
     """Returns true if a package has loaded machine code, which may ask the system for random bytes or for the time."""
-    for name, module in list(sys.modules.items()):
-        # A lazy module would load itself for a missing attribute.
-        file = object.__getattribute__(module, "__dict__").get("__file__") if isinstance(module, type(sys)) else None
-        is_native = isinstance(file, str) and file.endswith(".so") and "/lib-dynload/" not in file
-        if is_native and name.partition(".")[0] not in WATCHED:
-            return True
+    modules = ((name, it) for name, it in list(sys.modules.items()) if isinstance(it, type(sys)))
+    # A lazy module would load itself for a missing attribute.
+    files = ((name, object.__getattribute__(it, "__dict__").get("__file__")) for name, it in modules)
+    for group in _extensions, files:
+        for name, file in group:
+            is_native = isinstance(file, str) and file.endswith(".so") and "/lib-dynload/" not in file
+            if is_native and name.partition(".")[0] not in WATCHED:
+                return True
     return False
 
 

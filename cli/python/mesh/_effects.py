@@ -139,7 +139,12 @@ class LoadedFiles(OpenFiles):
         """Returns the effects of the call that has just ended, and restores files and positions."""
         now = _scan()
         effects: list[Effect] = [("missed", path) for path in missed if path not in now or stat.S_ISDIR(now[path][0])]
-        effects += [("sought", path) for path, use in uses.items() if use == "sought" and path not in now]
+        for path, use in uses.items():
+            kind = stat.S_IFMT(now[path][0]) if path in now else None
+            # Libraries prepare directories for their settings. A file has an effect of its own.
+            is_harmless = kind == stat.S_IFREG or kind == stat.S_IFDIR and path.startswith(f"{HOME}/.")
+            if not is_harmless and path not in self.loaded:
+                effects.append(("sought" if use == "sought" or kind else "gone", path))
         effects += [
             ("listed", path, pattern, matches(path, pattern))
             for path, pattern in patterns

@@ -422,7 +422,7 @@ class Engine:
                 if end.status == _worker.NOT_LOADED:
                     raise function.load_error(end.results)
                 result, streams, _, drawn = end.results[number]
-                self._settle_result(Group(function), call, (result, streams, [], drawn))
+                self._settle_result(Group(function), call, (result, streams, [], drawn), is_of_thunk=False)
             except Exception as error:
                 _settle(call, error=error)
 
@@ -623,14 +623,14 @@ class Engine:
             for call in calls:
                 _settle(call, error=Error(f"{call.item.label}: {reason}\n{text}".strip()))
 
-    def _settle_result(self, group: Group, call: Call, found: Any) -> None:
+    def _settle_result(self, group: Group, call: Call, found: Any, is_of_thunk: bool = True) -> None:
         if call.future.cancelled():
             return
         result, call.streams, effects, drawn = found
         call.has_drawn = drawn not in ("", "unknown")
         try:
             delivery = Delivery(call.origin.directory, call.written)
-            if effects and Needs(group.function.environment, delivery).has_any(effects):
+            if is_of_thunk and Needs(group.function.environment, delivery).has_any(result, call.streams[0], effects):
                 return group.needy.append(call)
             problems = delivery.deliver(effects)
             failure = f"the files of {call.item.label} do not fit those of this machine:\n{problems}"

@@ -1,7 +1,7 @@
 """Runs in the sandbox: finds the paths by which a call could have told the sandbox from the machine of its caller.
 
-Audit events and wrappers show what Python code looks for, and why. The engine logs what any code looks for. Only calls
-with machine code or programs depend on that log, because not every worker has it.
+Audit events and wrappers show what Python code looks for, and why. The engine logs what any code looks for. A worker
+without that log runs only calls without machine code and programs.
 """
 
 from __future__ import annotations
@@ -93,7 +93,9 @@ class Log:
             if kind == MISSING and name in self.provided and (".so" in name or directory in self.programs):
                 # The loader then looks whether the directory exists.
                 searched.add(directory)
-            elif not f"{path}/".startswith(TRAVELLED) and not (kind == MISSING and path in (*searched, MODULES)):
+            elif kind == MISSING and (path in (*searched, MODULES) or is_below(path, MODULES) and "__init__." in name):
+                continue
+            elif not f"{path}/".startswith(TRAVELLED):
                 records.append((kind, path))
         return records
 
@@ -108,6 +110,10 @@ class Accesses:
         #: Paths that the call tried to remove or change, although the sandbox does not have them.
         self.missed: dict[str, None] = {}
         self.listed: dict[str, None] = {}
+        #: Missing directories of new paths. They count unless the call makes them too.
+        self.parents: dict[str, None] = {}
+        #: Paths with random names from `tempfile`, each with a final slash.
+        self.temporary: tuple[str, ...] = ()
         #: Directories that the call has searched, each with a pattern of `glob`, or with none for all its names.
         self.patterns: dict[tuple[str, str], None] = {}
         #: Missing paths that describe the worker. They count only if the call fails.
@@ -116,32 +122,44 @@ class Accesses:
         self.explained: dict[str, int] = {}
         #: Modules whose misses have no effect, because the values of the caller replace theirs.
         self.repeated: list[str] = []
+        #: True if `ctypes` has loaded a library.
+        self.has_library = False
         self.has_started = self.has_escaped = False
         vars(self).update(state or {})
 
     def add_records(self, records: Records) -> None:
         """Adds the lookups of the engine's log that no audit event has explained."""
+        explained = dict(self.explained)
         for kind, path in records:
-            if kind != NEW and self.explained.get(path):
-                self.explained[path] -= 1
-                continue
-            if kind == NEW:
+            if explained.get(path):
+                explained[path] -= 1
+            elif kind == NEW:
                 self._create(path)
+                if path.startswith(BELOW_WRITABLE):
+                    self.uses.setdefault(path, "")
             elif kind == MISSING:
                 self._seek(path, self._is_of_worker(path))
-            elif not self._is_of_worker(path) and not is_below(path, "/proc") and not _is_missing(path):
+            elif not self._is_of_worker(path) and not is_below(path, "/proc") and not self._is_missing(path):
                 self.patterns.setdefault((path, "*" * (path == OUT)))
 
     def end(self, loading: Accesses, has_failed: bool) -> tuple[dict[str, str], list[str], list[tuple[str, str]]]:
         """Returns the arguments of `LoadedFiles.take`."""
         sought = [path for path, use in loading.uses.items() if use == "sought"]
         sought += self.optional if has_failed else ()
-        return {**dict.fromkeys(sought, "sought"), **self.uses}, list(self.missed), [*loading.patterns, *self.patterns]
+        sought += filter(self._is_missing, self.parents)
+        temporary = (*loading.temporary, *self.temporary)
+        uses = {**dict.fromkeys(sought, "sought"), **self.uses}
+        # They are free on any machine.
+        uses = {path: use for path, use in uses.items() if not f"{path}/".startswith(temporary)}
+        patterns = [it for it in (*loading.patterns, *self.patterns) if not f"{it[0]}/".startswith(temporary)]
+        return uses, list(self.missed), patterns
 
     def on_event(self, event: str, arguments: tuple[Any, ...]) -> None:
         """Handles an audit event, which precedes its operation."""
         if event == "open":
             path, _, flags = arguments
+            if flags & os.O_EXCL and _caller().f_globals.get("__name__") == "tempfile":
+                self.temporary += (f"{_absolute(path)}/",)
             if flags & os.O_CREAT:
                 self._create(_absolute(path))
                 self.use(path, "replaced" if flags & os.O_TRUNC else "appended" if flags & os.O_APPEND else "created")
@@ -155,14 +173,22 @@ class Accesses:
             self._list(_absolute(arguments[0]), "**/" * event.endswith("rglob") + str(arguments[1]))
         elif event == "os.putenv" and arguments[0] == b"TZ":
             self._choose_zone(os.fsdecode(arguments[1]).lstrip(":"))
+        elif event == "tempfile.mkdtemp":
+            self.temporary += (f"{_absolute(arguments[0])}/",)
+        elif event == "ctypes.dlopen":
+            self.has_library |= arguments[0] is not None
         elif event == "os.mkdir":
-            self._create(_absolute(arguments[0]))
+            self._create(path := _absolute(arguments[0]))
+            if not _accepts_directories():
+                self.use(arguments[0], "created")
+            elif self._is_missing(path):
+                self._explain(path)
         elif event == "os.symlink":
             self.use(os.path.join(os.path.dirname(_absolute(arguments[1])), os.fsdecode(arguments[0])), "sought")
         elif event in CHANGES:
             is_relative_to_cwd = arguments[CHANGES[event] :][:1] in ((), (None,), (-1,))
             path = _absolute(arguments[0]) if is_relative_to_cwd else ""
-            if path and _is_missing(path) and self.uses.get(path, "sought") == "sought":
+            if path and self._is_missing(path) and self.uses.get(path, "sought") == "sought":
                 self.missed[path] = None
             if path and event == "os.rename":
                 self.use(arguments[1], "replaced")
@@ -181,9 +207,9 @@ class Accesses:
                 self.uses.setdefault(path, "created" if is_chosen_by_listing else use)
         elif not path or path == MODULES or f"{path}/".startswith(TRAVELLED):
             return
-        elif self._is_repeated() or _is_incidental():
+        elif self._is_repeated() or _is_incidental() or _accepts_directories():
             self._explain(path)
-        elif _is_missing(path):
+        elif self._is_missing(path):
             self._seek(path, self._is_of_worker(path) and not _is_of_user())
 
     def _seek(self, path: str, is_optional: bool) -> None:
@@ -194,6 +220,15 @@ class Accesses:
 
     def _explain(self, path: str) -> None:
         self.explained[path] = self.explained.get(path, 0) + 1
+
+    def _is_missing(self, path: str) -> bool:
+        try:
+            _status_of(path)
+        except (OSError, ValueError):
+            # The engine logs this look too.
+            self._explain(path)
+            return True
+        return False
 
     def _is_of_worker(self, path: str) -> bool:
         path += "/"
@@ -234,15 +269,15 @@ class Accesses:
         """Notes the directory of a new path, if the sandbox cannot create anything in it."""
         directory = os.path.dirname(path)
         if path.startswith(BELOW_WRITABLE):
-            if _is_missing(directory) and not self._is_repeated():
-                self.uses.setdefault(directory, "sought")
-        elif path and not path.startswith(TRAVELLED) and not self._is_of_worker(path) and _is_missing(path):
+            if self._is_missing(directory):
+                self.parents[directory] = None
+        elif path and not path.startswith(TRAVELLED) and not self._is_of_worker(path) and self._is_missing(path):
             self.missed[directory] = None
 
     def _choose_zone(self, name: str) -> None:
         """The C library takes a zone without its file for UTC, and reports nothing."""
         path = os.path.join("/usr/share/zoneinfo", name)
-        if name.rpartition("/")[2] not in ("", "UTC", "GMT") and _is_missing(path):
+        if name.rpartition("/")[2] not in ("", "UTC", "GMT") and self._is_missing(path):
             self.uses.setdefault(path, "sought")
 
 
@@ -309,12 +344,21 @@ def _is_incidental() -> bool:
     return False
 
 
-def _is_missing(path: str) -> bool:
-    try:
-        _status_of(path)
-    except (OSError, ValueError):
-        return True
-    return False
+def _caller() -> Any:
+    """Returns the innermost frame outside of this module, and of the tests in `os.path` and `pathlib`."""
+    frame: Any = sys._getframe()
+    while frame.f_back and (
+        frame.f_globals is globals() or frame.f_code.co_name in ("exists", "isdir", "is_dir", "stat")
+    ):
+        frame = frame.f_back
+    return frame
+
+
+def _accepts_directories() -> bool:
+    """Returns true if the current access belongs to the creation of a directory that may as well exist."""
+    frame = _caller()
+    is_standard = str(frame.f_globals.get("__name__")).partition(".")[0] in ("os", "pathlib")
+    return is_standard and frame.f_code.co_name in ("makedirs", "mkdir") and bool(frame.f_locals.get("exist_ok"))
 
 
 def _names_in(directory: str) -> list[str]:

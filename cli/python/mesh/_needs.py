@@ -11,8 +11,16 @@ from collections.abc import Sequence
 from typing import Any
 
 from ._delivery import Delivery
-from ._effects import MODULES, OUT, ROOT, WORK, is_below, matches
+from ._effects import HOME, MODULES, OUT, ROOT, WORK, is_below, matches
+from ._encoding import dumps
 from ._environment import PYTHON, Environment
+
+#: The directories of the sandbox that stand for others here. A `pathlib.Path` travels as its parts.
+PLACES = [
+    form
+    for path in (WORK, HOME, MODULES)
+    for form in (path.encode(), b"".join(dumps(part)[11:-1] for part in path.split("/")[1:]))
+]
 
 
 class Needs:
@@ -21,8 +29,13 @@ class Needs:
     def __init__(self, environment: Environment, delivery: Delivery) -> None:
         self.environment, self.delivery = environment, delivery
 
-    def has_any(self, effects: Sequence[Sequence[Any]]) -> bool:
-        """Returns true if the call has missed a file or a program, or if a file is in the way of its own."""
+    def has_any(self, result: Sequence[Any], printed: bytes, effects: Sequence[Sequence[Any]]) -> bool:
+        """Returns true if the call has missed a file or a program, if a file is in the way of its own, or if it has
+        passed on a path of the sandbox."""
+        files = (it[-1] for it in effects if it[0] in ("file", "extended") and not it[1].startswith(f"{HOME}/."))
+        contents = (printed, *files, b"" if result[0] == "end" else result[1])
+        if any(place in content for content in contents for place in PLACES):
+            return True
         return any(self._differs(kind, path, rest) for kind, inside, *rest in effects for path in self._places(inside))
 
     def _differs(self, kind: str, path: str, details: Sequence[Any]) -> bool:
@@ -35,7 +48,7 @@ class Needs:
             return not all(self.delivery.is_of_map(os.path.normpath(os.path.join(path, name))) for name in missed)
         if kind == "file":
             return not self.delivery.may_write(path, *details[1:])
-        return kind == "changed" or kind == "missed" and os.path.lexists(path)
+        return kind == "changed" or kind in ("gone", "missed") and os.path.lexists(path)
 
     def _places(self, inside: str) -> set[str]:
         """Returns the paths here that one of the sandbox may mean: from Python, the working directory or a module."""

@@ -382,9 +382,9 @@ def main() -> None:
         end(NOT_LOADED, function.chain(error))
     del content
     watch.accesses = None
-    if has_unwatched_code():
-        if not (is_unique or is_declared):
-            end(0, [AGAIN] * len(items))
+    if not (is_unique or is_declared) and has_unwatched_code():
+        end(0, [AGAIN] * len(items))
+    if loading.has_library or has_unwatched_code():
         loading.add_records(lookups())
     if len(sites) > 1:
         # Packages may have extension modules, whose buffers only the C library can flush.
@@ -426,8 +426,7 @@ def main() -> None:
         else:
             result = ended(status)
         accesses, has_failed = _lookups.Accesses(state), result[0] != "value"
-        # The results of other calls must be the same without the log, so that members can verify them.
-        if accesses.has_escaped or log and (drawn or has_failed):
+        if log or accesses.has_escaped or accesses.has_library:
             accesses.add_records(lookups())
         effects = files.take(*accesses.end(loading, has_failed))
         if state and needs_cloudpickle:
@@ -449,6 +448,9 @@ def main() -> None:
         for item in items:
             outcome = run(item, seeds_shared)
             if outcome[3] and not is_unique and not (is_declared and outcome[3] == "unknown"):
+                return results + [AGAIN] * (len(items) - len(results))
+            # The name of a temporary file may differ between workers, which must agree on other runs.
+            if not is_unique and any(effect[0] == "gone" for effect in outcome[2]):
                 return results + [AGAIN] * (len(items) - len(results))
             if outcome[3] == "shared" and not seeds_shared:
                 # Only now, because a call may also copy a generator, and rely on its seed.

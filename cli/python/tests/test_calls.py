@@ -100,7 +100,7 @@ def test_a_call_does_not_see_what_another_changed(monkeypatch):
     # These paths would appear on this machine.
     monkeypatch.setattr("mesh._delivery.Delivery.deliver", lambda delivery, effects: "")
     # The listings are about the sandbox, and would lead to the directories of this machine.
-    monkeypatch.setattr("mesh._needs.Needs.has_any", lambda needs, effects: False)
+    monkeypatch.setattr("mesh._needs.Needs.has_any", lambda *_: False)
     found = list(mesh.map(change, range(8), programs=["sleep"]))
     assert [seen for seen, _ in found] == [found[0][0]] * 8
     assert found[0][0][:5] == [1, 1, None, 0o22, None] and found[0][0][6:8] == [[], []]

@@ -1,10 +1,12 @@
 """A function finds the files of its caller, under the rules of `mesh xargs`."""
 
+import contextlib
 import ctypes
 import importlib
 import os
 import random
 import shutil
+import ssl
 import subprocess
 import sys
 import tempfile
@@ -120,6 +122,83 @@ def test_unseen_code_has_the_effects_of_a_plain_call(engine, tmp_path, monkeypat
         found = outcome(lambda it: next(mesh.map(function, [it], **options)), name)  # noqa: B023
         assert found == outcome(function, name), (way, name)
     mesh._engine.engine()._kill()
+
+
+def renew(name):
+    if os.path.exists(name):
+        shutil.rmtree(name)
+    os.makedirs(name)
+
+
+def lock(name):
+    with contextlib.suppress(FileExistsError):
+        os.close(os.open(f"{name}/file", os.O_CREAT | os.O_EXCL))
+        os.unlink(f"{name}/file")
+        return "acquired"
+
+
+def make(name):
+    with contextlib.suppress(FileExistsError):
+        os.mkdir(name)
+        return "made"
+
+
+def trust(name):
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(f"{name}/file")
+    except OSError as error:
+        return type(error).__name__
+
+
+#: Uses of a directory with a file, each of which would succeed in another way without it.
+OF_DIRECTORY = [
+    renew,
+    make,
+    lambda name: (os.makedirs(name, exist_ok=True), lock(name)),
+    lambda name: (os.makedirs(name, exist_ok=True), Path(name, "file").write_text("new"), os.unlink(f"{name}/file")),
+    lambda name: ctypes.CDLL(None).mkdir(name.encode(), 0o700),
+    lambda name: Path(name).resolve(),
+    lambda name: os.path.abspath(name),
+    lambda name: Path("list").write_text(os.path.abspath(name)),
+    trust,
+]
+
+
+@pytest.mark.parametrize("function", OF_DIRECTORY)
+def test_a_call_finds_a_directory_that_it_would_make_or_name(function):
+    def outcome(run):
+        Path("list").unlink(missing_ok=True)
+        Path("out").mkdir(exist_ok=True)
+        Path("out/file").write_text("old")
+        return run("out"), {it: it.is_file() and it.read_text() for it in Path().rglob("*")}
+
+    assert outcome(lambda name: next(mesh.map(function, [name]))) == outcome(function)
+
+
+def test_directories_that_may_exist_and_temporary_files_need_no_command():
+    def work(name):
+        os.makedirs(f"{name}/one", exist_ok=True)
+        Path(name, "other/deep").mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory() as scratch, tempfile.NamedTemporaryFile():
+            Path(scratch, "file").touch()
+        Path(name, "part").write_text("text")
+        os.rename(f"{name}/part", f"{name}/whole")
+        return os.uname().nodename
+
+    Path("out/one").mkdir(parents=True)
+    assert next(mesh.map(work, ["out"])) == "mesh" and Path("out/whole").read_text() == "text"
+
+
+def test_machine_code_counts_although_its_module_hides():
+    pytest.importorskip("psutil", reason="run tests/prepare/python to install it")
+
+    def hide(_):
+        importlib.import_module("psutil")
+        for name in [it for it in sys.modules if it.startswith("psutil")]:
+            del sys.modules[name]
+        return sys.modules["mesh._chance"].has_unwatched_code()
+
+    assert next(mesh.map(hide, [0], packages=["psutil"]))
 
 
 def test_calls_that_miss_nothing_stay_in_their_sandbox():
