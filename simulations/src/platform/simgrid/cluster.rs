@@ -6,7 +6,7 @@ use super::fabric::{Fabric, Hop};
 use super::links::{FAT_PIPE, FULL_DUPLEX, SHARED, SPLIT, Sharing};
 use super::routing::{End, Kind};
 use super::units::Quantity;
-use super::{Reader, choice, refuse};
+use super::{Reader, choice};
 use crate::input::xml::Element;
 use crate::limits::HOSTS_MAX;
 use crate::platform::Link;
@@ -89,7 +89,6 @@ enum Topology {
 
 impl Reader<'_> {
     pub(super) fn cluster(&mut self, element: &Element, zone: Option<usize>) -> Result<(), String> {
-        refuse(element, &["state_file", "speed_file", "availability_file"])?;
         element.ignore_others(&KNOWN, self.notes);
         let (id, radical) = (element.need("id")?, radical(element)?);
         let fabric = self.fabric(element)?;

@@ -36,7 +36,6 @@ enum Traced {
 impl Reader<'_> {
     /// Reads a `<host>`, or a `<peer>`, which is a host with a link in each direction.
     pub(super) fn host(&mut self, element: &Element, zone: Option<usize>) -> Result<(), String> {
-        refuse(element, &["availability", "state"])?;
         element.ignore_others(&KNOWN, self.notes);
         let point = self.point(element, zone, Kind::Single)?;
         if element.name() == "peer" {
@@ -51,7 +50,7 @@ impl Reader<'_> {
         self.group(element, 1, point)
     }
 
-    /// Adds the group of a host or a cluster.
+    /// Adds the group of a host or a cluster. Hosts that can run no tasks are only points of routes.
     pub(super) fn group(
         &mut self,
         element: &Element,
@@ -68,32 +67,37 @@ impl Reader<'_> {
             self.notes.count("master and storage hosts run no tasks, and are left out", id);
             return Ok(());
         }
+        let whole = |name: &str, default: u64, high: u64| match element.get(name) {
+            None => Ok(default),
+            Some(text) => text.trim().parse().ok().filter(|it| *it <= high).ok_or_else(|| {
+                element
+                    .error(format_args!("{name} is {text:?}, not a whole number from 0 to {high}"))
+            }),
+        };
+        let mut speeds = element.get("power").map_or_else(|| element.need("speed"), Ok)?.split(',');
+        let state = whole("pstate", 0, speeds.clone().count() as u64 - 1)?;
+        let speed = speeds.nth(state as usize).unwrap_or("");
+        let speed = Quantity::Speed.parse(element, "speed", speed)? / UNIT_FLOPS;
+        let cores = whole("core", 1, CORES_MAX)? as u32;
+        if speed == 0.0 || cores == 0 {
+            self.notes.count("hosts without speed or cores run no tasks, and are left out", id);
+            return Ok(());
+        }
+        let unsupported: &[&str] = match element.name() {
+            "host" | "peer" => &["availability", "state"],
+            _ => &["state_file", "speed_file", "availability_file"],
+        };
+        refuse(element, unsupported)?;
         self.ignore_children(element);
         if self.groups.len() >= GROUPS_MAX {
             return Err(
                 element.error(format_args!("more than {GROUPS_MAX} <host> and <cluster> elements"))
             );
         }
-        let whole = |name: &str, range: std::ops::RangeInclusive<u64>| match element.get(name) {
-            None => Ok(*range.start()),
-            Some(text) => {
-                text.trim().parse().ok().filter(|it| range.contains(it)).ok_or_else(|| {
-                    let (low, high) = (range.start(), range.end());
-                    element.error(format_args!(
-                        "{name} is {text:?}, not a whole number from {low} to {high}"
-                    ))
-                })
-            }
-        };
-        let mut speeds = element.get("power").map_or_else(|| element.need("speed"), Ok)?.split(',');
-        let state = whole("pstate", 0..=speeds.clone().count() as u64 - 1)?;
-        let speed = speeds.nth(state as usize).unwrap_or("");
         let group = HostGroup {
             count,
-            cores: whole("core", 1..=CORES_MAX)? as u32,
-            speed: Distribution::Constant(
-                Quantity::Speed.parse(element, "speed", speed)? / UNIT_FLOPS,
-            ),
+            cores,
+            speed: Distribution::Constant(speed),
             churn: self.profile(element, "state_file")?.map(Churn::Profile),
             ..HostGroup::named(id)
         };

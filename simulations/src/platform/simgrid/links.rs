@@ -165,15 +165,16 @@ impl Reader<'_> {
             out.push(numbers[way.unwrap_or(0)]);
             back.push(numbers[1 - way.unwrap_or(0)]);
         }
-        if out.is_empty() {
-            return Err(element.error("the route has no link"));
-        }
+        let is_empty = out.is_empty();
         back.reverse();
         let ways = choice(element, "symmetrical", &[("YES", 2), ("NO", 1)])?;
         for (from, to, links) in [(from, to, out), (to, from, back)].into_iter().take(ways) {
-            let gateways = from.1.zip(to.1).map(<[End; 2]>::from).ok_or_else(|| {
-                element.error("an end of the route is no host or router of its zone").into()
-            });
+            let gateways = match from.1.zip(to.1) {
+                None => Err("an end of the route is no host or router of its zone"),
+                Some(_) if is_empty => Err("the route has no link"),
+                Some(ends) => Ok(ends.into()),
+            };
+            let gateways = gateways.map_err(|problem| element.error(problem).into());
             let points = &mut self.routes.points;
             if points[from.0].edges.insert(to.0, Edge { gateways, links: links.into() }).is_some() {
                 let (from, to) = (&points[from.0].name, &points[to.0].name);

@@ -51,7 +51,7 @@ pub(super) fn parse(
     }
     let Reader { groups, speeds, routes, .. } = reader;
     if groups.is_empty() {
-        return Err("the platform has no host".to_owned());
+        return Err("the platform has no host that can run tasks".to_owned());
     }
     Ok((groups, SimGrid { routes: Some(Arc::new(routes)), tcp: None, speeds }))
 }

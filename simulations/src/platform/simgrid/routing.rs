@@ -160,7 +160,12 @@ impl Routes {
         let mut route = Route { links: [0; _], length: 0, distance_s: 0.0, is_tied: false };
         self.follow(from, to, &mut route)?;
         route.ensure_fits()?;
-        match route.links().iter().find_map(|link| self.unsupported.get(link)) {
+        let obstacle = |link: &u32| {
+            let is_dead = self.links[*link as usize].link.bandwidth == 0.0;
+            let unsupported = self.unsupported.get(link).map(String::as_str);
+            unsupported.or(is_dead.then_some("a link has a bandwidth of 0"))
+        };
+        match route.links().iter().find_map(obstacle) {
             Some(reason) => Err(NoRoute::Unsupported(reason)),
             None => Ok(route),
         }

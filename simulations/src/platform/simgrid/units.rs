@@ -24,21 +24,19 @@ impl Quantity {
         self.parse(element, name, element.need(name)?)
     }
 
-    /// Parses a value of an attribute. Only a time may be 0.
+    /// Parses a value of an attribute.
     pub(super) fn parse(self, element: &Element, name: &str, text: &str) -> Result<f64, String> {
         let digits = text.trim().trim_end_matches(|c: char| c.is_ascii_alphabetic());
         let factor = self.factor(&text.trim()[digits.len()..]);
         let value = digits.trim().parse::<f64>().ok().zip(factor).map(|(number, by)| number * by);
-        value
-            .filter(|&it| it.is_finite() && (it > 0.0 || (it == 0.0 && self == Self::Time)))
-            .ok_or_else(|| {
-                let wanted = match self {
-                    Self::Speed => "a speed above 0 such as 1.5Gf",
-                    Self::Bandwidth => "a bandwidth above 0 such as 125MBps or 1Gbps",
-                    Self::Time => "a time such as 50us",
-                };
-                element.error(format_args!("{name} is {text:?}, not {wanted}"))
-            })
+        value.filter(|&it| it.is_finite() && it >= 0.0).ok_or_else(|| {
+            let wanted = match self {
+                Self::Speed => "a speed such as 1.5Gf",
+                Self::Bandwidth => "a bandwidth such as 125MBps or 1Gbps",
+                Self::Time => "a time such as 50us",
+            };
+            element.error(format_args!("{name} is {text:?}, not {wanted}"))
+        })
     }
 
     fn factor(self, unit: &str) -> Option<f64> {

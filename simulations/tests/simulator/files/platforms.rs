@@ -30,6 +30,8 @@ fn parts_of_the_network_stop_only_the_simulations_that_use_them() {
         (zone("Vivaldi", PAIR), "no coordinates"),
         (linked("bandwidth='54Mbps,36Mbps' sharing_policy='WIFI'", ""), "WIFI is not supported"),
         (linked("bandwidth='1MBps' bandwidth_file='f'", ""), "bandwidth_file is not supported"),
+        (linked("bandwidth='0Bps'", ""), "a bandwidth of 0"),
+        (zone("Full", &format!("{PAIR}<route src='user' dst='far'/>")), "has no link"),
         (linked(plain, "<bypassRoute src='user' dst='far'/>"), "<bypassRoute>"),
         (
             linked(plain, "<trace_connect kind='LATENCY' trace='t' element='l'/>"),
@@ -45,6 +47,27 @@ fn parts_of_the_network_stop_only_the_simulations_that_use_them() {
             let error = scenario.run(1).unwrap_err().to_string();
             assert!(error.contains(reason), "{fidelity}: {error}");
         }
+    }
+}
+
+#[test]
+fn hosts_that_can_run_nothing_are_left_out_whatever_else_they_have() {
+    let network = format!("<link id='l' bandwidth='1MBps'/>{}", route("user", "far", "l"));
+    for idle in [
+        "<host id='filer' speed='0f'/>",
+        "<host id='filer' speed='1Gf,0.0Gf' pstate='1' state_file='none'/>",
+        "<host id='filer' speed='1Gf' core='0' state='OFF'/>",
+        "<host id='filer' availability='0.5'><prop id='role' value='storage'/></host>",
+        "<peer id='filer' speed='0' bw_in='0Bps' bw_out='0Bps'/>",
+        "<cluster id='filer' radical='0-3' speed='0f' bw='0Bps' lat='0s' speed_file='none'/>",
+    ] {
+        let input = zone("Full", &format!("{idle}{PAIR}{network}"));
+        for fidelity in ["fidelity=fast", "fidelity=flow", "fidelity=protocol"] {
+            let scenario = read(&input, &[&FETCH[..], &[fidelity]].concat()).unwrap();
+            assert_warns(&scenario, &["run no tasks, and are left out", "filer"]);
+            assert_eq!((scenario.platform.groups.len(), makespan(&scenario).round()), (2, 2.0));
+        }
+        assert_refused(&[PLATFORM], &[(&zone("Full", idle), "no host that can run tasks")]);
     }
 }
 
