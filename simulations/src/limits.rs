@@ -59,3 +59,6 @@ pub const NESTING_MAX: usize = 64;
 pub const EDGES_MAX: usize = 8_000_000;
 /// Maximum number of transfers, and of outages, that a simulation records. Together they take 56 MB.
 pub const HISTORY_MAX: usize = 1_000_000;
+
+/// Maximum number of workloads in a mix. Their users together then have numbers of 32 bits.
+pub(crate) const WORKLOADS_MAX: usize = 1_000;

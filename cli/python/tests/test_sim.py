@@ -75,6 +75,13 @@ def test_a_run_returns_frames_with_their_provenance(tmp_path):
     assert result.summary.attrs["version"] in mesh._program.output_of(["--version"])
 
 
+def test_a_list_of_workloads_gives_the_slowdown_of_each_user():
+    late = {"name": "007", "kind": "bag", "work": 1, "arrivals": {"count": 1, "start": 2}}
+    mix = scenario(workload=[scenario()["workload"], late])
+    users = sim.run(mix, {"workload.1.arrivals.start": 1}, seeds=1).users
+    assert users[["seed", "user", "workload", "slowdown_mean"]].values.tolist() == [[1, 0, "bag", 1], [1, 1, "007", 3]]
+
+
 @pytest.mark.parametrize("fidelity", ["flow", "protocol"])
 def test_transfers_and_outages_are_in_tables_and_in_the_chart(fidelity, tmp_path):
     with warnings.catch_warnings():

@@ -295,6 +295,11 @@ impl<'a> Section<'a> {
         matches!(self.get(key), Some(ConfigValue { value: Value::Table(_), .. }))
     }
 
+    /// Returns whether the key holds an array.
+    pub(crate) fn is_array(&self, key: &'static str) -> bool {
+        matches!(self.get(key), Some(ConfigValue { value: Value::Array(_), .. }))
+    }
+
     /// Returns an error if the table has a key that was not read.
     pub fn finish(&self) -> Result<(), ConfigError> {
         let read_keys = self.read_keys.borrow();

@@ -12,6 +12,7 @@ mod scenario;
 mod statistics;
 mod sweep;
 mod tables;
+mod users;
 mod warnings;
 
 pub use calibrate::{Calibration, machine_toml};
@@ -22,10 +23,11 @@ pub use scenario::{Scenario, SimulationError};
 pub use statistics::{Interval, mean_interval};
 pub use sweep::{Grid, Progress, Sweep, SweepError, SweepResult};
 pub use tables::{write_hosts, write_outages, write_summaries, write_tasks, write_transfers};
+pub use users::{UserMeans, Users};
 
 use rayon::prelude::*;
 
-use crate::simulation::{Outcome, Summary, counted};
+use crate::simulation::{FullOutcome, Outcome, Summary, counted};
 
 /// Simulates a scenario under each seed.
 pub fn run_seeds(
@@ -56,16 +58,23 @@ pub struct Runs {
 impl Runs {
     /// Simulates a scenario under each seed, until all jobs are done or until the horizon.
     pub fn new(scenario: &Scenario, seeds: &[u64]) -> Self {
+        Self::with_users(scenario, seeds).0
+    }
+
+    /// Like [`Self::new`], with the results of each user.
+    pub fn with_users<'a>(scenario: &'a Scenario, seeds: &[u64]) -> (Self, Users<'a>) {
         let simulate = |seed| {
-            let outcome = scenario.simulate(seed)?;
+            let FullOutcome { outcome, users } = scenario.simulate_fully(seed)?;
             let notes = (outcome.summary.clone(), outcome.warnings.clone(), outcome.cutoff.clone());
-            Ok((notes, (seed == seeds[0]).then_some(outcome)))
+            Ok((notes, users, (seed == seeds[0]).then_some(outcome)))
         };
         let ends: Vec<_> = seeds.par_iter().map(|&seed| (seed, simulate(seed))).collect();
         let mut runs = Self { warnings: scenario.warnings.clone(), ..Self::default() };
+        let mut all_users = Users::new(&scenario.workload);
         for (seed, end) in ends {
             match end {
-                Ok(((summary, mut warnings, cutoff), outcome)) => {
+                Ok(((summary, mut warnings, cutoff), users, outcome)) => {
+                    all_users.add(seed, users);
                     runs.first = runs.first.or(outcome);
                     runs.summaries.push((seed, summary));
                     warnings.retain(|warning| !runs.warnings.contains(warning));
@@ -75,7 +84,7 @@ impl Runs {
                 Err(error) => runs.errors.push((seed, error)),
             }
         }
-        runs
+        (runs, all_users)
     }
 
     /// Describes the seeds that reached the horizon, if there are any.

@@ -14,7 +14,7 @@ use crate::oracle::{self, TransferStart};
 use crate::platform::{HostGroup, Platform};
 use crate::policy::{Estimates, PROBES_MAX, Policy, PolicyChoice};
 use crate::provenance::{self, InputFile};
-use crate::simulation::{DataModel, Outcome, RunError, Setup};
+use crate::simulation::{DataModel, FullOutcome, Outcome, RunError, Setup};
 use crate::workload::{Graph, TooLarge, Workload};
 
 /// Validated scenario file.
@@ -88,9 +88,7 @@ impl Scenario {
         let platform = root.section("platform")?;
         let mut platform =
             Platform::read(&root.need("platform", platform, "a table [platform]")?)?;
-        let workload = root.section("workload")?;
-        let mut workload =
-            Workload::read(&root.need("workload", workload, "a table [workload]")?)?;
+        let mut workload = Workload::read_key(&root)?;
         workload.fit(&mut platform, is_protocol, &root)?;
         let (policy, ways, estimates, ahead, transfers) =
             read_policy(&root, is_protocol, &workload)?;
@@ -161,18 +159,22 @@ impl Scenario {
 
     /// Simulates the scenario under a seed, until all jobs are done or until the horizon.
     pub fn simulate(&self, seed: u64) -> Result<Outcome, SimulationError> {
+        Ok(self.simulate_fully(seed)?.outcome)
+    }
+
+    pub(super) fn simulate_fully(&self, seed: u64) -> Result<FullOutcome, SimulationError> {
         let graph = self.workload.build(seed)?;
         let setup = self.setup(&graph, seed);
-        let mut outcome = match &self.protocol {
+        let mut full = match &self.protocol {
             Some((policies, options)) => {
                 mesh::simulate_as(setup, *policies, options, self.task_kind, self.history)?
             }
             None => oracle::simulate_with(setup, self.policy.make().as_mut(), self.transfers)?,
         };
-        outcome
+        full.outcome
             .warnings
             .extend((self.data == DataModel::Edges).then(|| ignored_by_edges(&graph)).flatten());
-        Ok(outcome)
+        Ok(full)
     }
 
     /// Simulates the scenario under a seed with another policy.
@@ -187,7 +189,9 @@ impl Scenario {
         seed: u64,
         policy: &mut dyn Policy,
     ) -> Result<Outcome, RunError> {
-        oracle::simulate_with(self.setup(graph, seed), policy, self.transfers)?.before(self.horizon)
+        oracle::simulate_with(self.setup(graph, seed), policy, self.transfers)?
+            .outcome
+            .before(self.horizon)
     }
 
     fn setup<'a>(&'a self, graph: &'a Graph, seed: u64) -> Setup<'a> {

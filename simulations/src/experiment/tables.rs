@@ -165,7 +165,7 @@ pub fn write_outages(out: impl Write, history: &History) -> csv::Result<()> {
 }
 
 /// Returns a name as a cell that spreadsheets show and do not evaluate. Some split cells at `;`.
-fn text_cell(name: &str) -> String {
+pub(super) fn text_cell(name: &str) -> String {
     let name = printable(name);
     let parts = name.split(';').map(|part| {
         let is_formula = part.trim_start_matches([' ', '"']).starts_with(['=', '+', '-', '@']);
@@ -175,7 +175,7 @@ fn text_cell(name: &str) -> String {
     Vec::from_iter(parts).join(";")
 }
 
-fn write_table(
+pub(super) fn write_table(
     out: impl Write,
     head: &[&str],
     mut rows: impl Iterator<Item = impl serde::Serialize>,

@@ -33,7 +33,7 @@ use super::{ClaimProtocol, Options, ProtocolPolicies};
 use crate::kernel::{SimDuration, SimTime};
 use crate::platform::HostId;
 use crate::simulation::memory::{EVENT_BYTES, Gauge};
-use crate::simulation::{FinalState, Outcome, Remainder, RunError, Setup, TaskRecord};
+use crate::simulation::{FinalState, FullOutcome, Remainder, RunError, Setup, TaskRecord};
 use crate::workload::{JobId, TaskId};
 
 pub(super) enum MeshEvent {
@@ -172,7 +172,7 @@ impl<'a> MeshSim<'a> {
     }
 
     /// Simulates requesters that begin with these histories, and leaves theirs there.
-    pub(super) fn run(mut self, histories: &mut Histories) -> Result<Outcome, RunError> {
+    pub(super) fn run(mut self, histories: &mut Histories) -> Result<FullOutcome, RunError> {
         for (home, history) in std::mem::take(histories) {
             let input = lease::Input::History(Box::new(history));
             self.drive(home, |member, now, actions| member.lease(now, input, actions));
@@ -227,7 +227,7 @@ impl<'a> MeshSim<'a> {
         left
     }
 
-    fn into_outcome(mut self, left: Option<Remainder>) -> Outcome {
+    fn into_outcome(mut self, left: Option<Remainder>) -> FullOutcome {
         let last = self.world.queue.now().min(self.world.setup.horizon);
         // Second copies may still run when the last result arrives.
         for running in self.world.members.iter().flatten().flat_map(|it| it.running.values()) {
@@ -246,8 +246,9 @@ impl<'a> MeshSim<'a> {
             totals: self.world.totals,
             events: self.world.queue.fired(),
         };
-        let warnings = self.world.limits.iter().map(|limit| limit.warning()).collect();
-        Outcome { warnings, ..state.outcome(self.world.records, self.world.history, left) }
+        let mut full = state.outcome(self.world.records, self.world.history, left);
+        full.outcome.warnings = self.world.limits.iter().map(|limit| limit.warning()).collect();
+        full
     }
 
     /// Applies an event, after its CPU time if its host shares a machine.

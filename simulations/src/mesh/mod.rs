@@ -53,7 +53,7 @@ pub use self::offers::{ClaimProtocol, GOSSIP_DEGREE};
 pub(crate) use self::sessions::TaskKind;
 
 use crate::policy::external::Invocation;
-use crate::simulation::{Outcome, RunError, Setup};
+use crate::simulation::{FullOutcome, Outcome, RunError, Setup};
 
 /// Policies of all requesters and workers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -90,7 +90,7 @@ pub fn simulate(
     policies: ProtocolPolicies,
     options: &Options,
 ) -> Result<Outcome, RunError> {
-    simulate_as(setup, policies, options, TaskKind::Thunks, 0)
+    Ok(simulate_as(setup, policies, options, TaskKind::Thunks, 0)?.outcome)
 }
 
 /// Like [`simulate`], for tasks of either kind, and for requesters that remember `earlier_runs` of the same setup.
@@ -100,7 +100,7 @@ pub(crate) fn simulate_as(
     options: &Options,
     kind: TaskKind,
     earlier_runs: u32,
-) -> Result<Outcome, RunError> {
+) -> Result<FullOutcome, RunError> {
     let _memory = setup.reserve([200, 60, 1_500, 0])?;
     let mut histories = event_loop::Histories::new();
     for _ in 0..earlier_runs {

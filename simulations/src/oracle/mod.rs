@@ -37,7 +37,7 @@ use crate::kernel::SimTime;
 use crate::platform::HostId;
 use crate::policy::{Placement, Policy};
 use crate::simulation::memory::{EVENT_BYTES, Gauge};
-use crate::simulation::{FinalState, Outcome, Remainder, RunError, Setup};
+use crate::simulation::{FinalState, FullOutcome, Outcome, Remainder, RunError, Setup};
 use crate::workload::{JobId, TaskId};
 
 use lease::Stage;
@@ -50,7 +50,7 @@ pub fn run(setup: Setup<'_>, policy: &mut dyn Policy) -> Result<Outcome, RunErro
 
 /// Simulates the setup under a policy, until all jobs are done or until the horizon.
 pub fn simulate(setup: Setup<'_>, policy: &mut dyn Policy) -> Result<Outcome, RunError> {
-    simulate_with(setup, policy, TransferStart::Late)
+    Ok(simulate_with(setup, policy, TransferStart::Late)?.outcome)
 }
 
 /// Like [`simulate`], with a choice of when transfers start.
@@ -58,7 +58,7 @@ pub(crate) fn simulate_with(
     setup: Setup<'_>,
     policy: &mut dyn Policy,
     start: TransferStart,
-) -> Result<Outcome, RunError> {
+) -> Result<FullOutcome, RunError> {
     let of_plan = if start == TransferStart::Early { 16 } else { 0 };
     let _memory = setup.reserve([
         128 + of_plan + policy.bytes_per_task(),
@@ -173,7 +173,7 @@ impl OracleSim<'_> {
         left
     }
 
-    fn into_outcome(self, left: Option<Remainder>) -> Outcome {
+    fn into_outcome(self, left: Option<Remainder>) -> FullOutcome {
         let state = FinalState {
             setup: &self.setup,
             hosts: &self.hosts,

@@ -12,6 +12,7 @@ mod slowdown;
 pub(crate) use cutoff::{Remainder, counted};
 pub use error::RunError;
 pub use history::{History, TransferRecord};
-pub(crate) use outcome::{FinalState, Totals};
+pub(crate) use outcome::{FinalState, FullOutcome, Totals};
 pub use outcome::{Outcome, Quantiles, Summary, TaskRecord};
 pub use setup::{DataModel, Setup};
+pub use slowdown::UserSummary;

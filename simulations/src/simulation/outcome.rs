@@ -1,7 +1,7 @@
 //! Output of a simulation.
 
 use super::bound::Capacity;
-use super::slowdown::{JobTimes, fairness};
+use super::slowdown::{JobTimes, UserSummary, fairness};
 use super::{History, Remainder, RunError, Setup};
 use crate::kernel::SimTime;
 use crate::platform::{HostId, Hosts};
@@ -225,6 +225,12 @@ pub struct Outcome {
     pub history: History,
 }
 
+/// Output of an engine.
+pub(crate) struct FullOutcome {
+    pub(crate) outcome: Outcome,
+    pub(crate) users: Vec<UserSummary>,
+}
+
 /// Final state of an engine, without the task records.
 pub(crate) struct FinalState<'a> {
     pub(crate) setup: &'a Setup<'a>,
@@ -243,7 +249,7 @@ impl FinalState<'_> {
         mut records: Vec<TaskRecord>,
         history: History,
         left: Option<Remainder>,
-    ) -> Outcome {
+    ) -> FullOutcome {
         let graph = self.setup.graph;
         let first = self.setup.first_arrival();
         let last = self.job_done_at.iter().copied().max().unwrap_or(first);
@@ -310,7 +316,8 @@ impl FinalState<'_> {
         let unfinished = left.unwrap_or_default().tasks;
         let history = history.until(last);
         let warnings = Vec::from_iter((summary.killed_jobs > 0).then(|| KILLED.to_owned()));
-        Outcome { summary, tasks: records, unfinished, cutoff, warnings, history }
+        let outcome = Outcome { summary, tasks: records, unfinished, cutoff, warnings, history };
+        FullOutcome { outcome, users: self.users(&jobs) }
     }
 
     /// Returns NaN if the horizon has left the sample without values.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::{FinalState, TaskRecord};
-use crate::workload::TaskId;
+use crate::workload::{JobId, TaskId};
 
 /// Shortest run time in the bounded slowdown, in seconds. Feitelson's threshold keeps very short
 /// jobs from dominating the mean.
@@ -16,6 +16,8 @@ const RUN_MIN_S: f64 = 10.0;
 /// Times of a job that is done, in seconds.
 pub(super) struct JobTimes {
     user: u32,
+    /// Position of its workload in the mix.
+    part: u32,
     response_s: f64,
     run_s: f64,
 }
@@ -31,7 +33,60 @@ impl JobTimes {
     }
 }
 
+/// Results of the jobs that one user has in one workload. Times and slowdowns cover those that are done, and are NaN if
+/// there are none.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct UserSummary {
+    /// Number of the user.
+    pub user: u32,
+    /// Position of the workload in the mix.
+    pub(crate) part: u32,
+    /// Number of jobs.
+    pub jobs: u64,
+    /// Number of jobs that were not done at the horizon.
+    pub unfinished_jobs: u64,
+    /// Mean time from the arrival of a job to its end, in seconds.
+    pub response_mean_s: f64,
+    /// Mean of the [slowdowns](super::Summary::slowdown).
+    pub slowdown_mean: f64,
+    /// Highest slowdown.
+    pub slowdown_max: f64,
+}
+
+fn mean(values: impl Iterator<Item = f64>) -> f64 {
+    let (sum, count) = values.fold((0.0, 0.0), |(sum, count), value| (sum + value, count + 1.0));
+    sum / count
+}
+
 impl FinalState<'_> {
+    /// Returns the results of each user in each workload, in this order.
+    pub(super) fn users(&self, done: &[JobTimes]) -> Vec<UserSummary> {
+        let graph = self.setup.graph;
+        let mut groups = BTreeMap::<_, (u64, u64, Vec<&JobTimes>)>::new();
+        for ((id, job), left) in (0..).map(JobId).zip(graph.jobs()).zip(self.job_left) {
+            let (jobs, unfinished, _) = groups.entry((job.user, graph.part(id))).or_default();
+            *jobs += 1;
+            *unfinished += u64::from(*left > 0);
+        }
+        for job in done {
+            groups.entry((job.user, job.part)).or_default().2.push(job);
+        }
+        let summaries = groups.into_iter().map(|((user, part), (jobs, unfinished_jobs, done))| {
+            let slowdowns = || done.iter().filter_map(|job| job.slowdown());
+            UserSummary {
+                user,
+                part,
+                jobs,
+                unfinished_jobs,
+                response_mean_s: mean(done.iter().map(|job| job.response_s)),
+                slowdown_mean: mean(slowdowns()),
+                slowdown_max: slowdowns().fold(f64::NAN, f64::max),
+            }
+        });
+        summaries.collect()
+    }
+
     /// Returns the times of the jobs that are done, on a platform with this number of usable cores.
     pub(super) fn job_times(&self, records: &[TaskRecord], cores: f64) -> Vec<JobTimes> {
         let graph = self.setup.graph;
@@ -41,10 +96,11 @@ impl FinalState<'_> {
             record => graph.task(task).work_s / self.hosts.speed(record.host),
         };
         let core_s = |task: TaskId| run_s(task) * f64::from(graph.cores(task));
-        let jobs = graph.jobs().iter().zip(graph.longest_chains(run_s));
+        let jobs = (0..).map(JobId).zip(graph.jobs()).zip(graph.longest_chains(run_s));
         jobs.zip(self.job_done_at.iter().zip(self.job_left))
-            .filter(|((job, _), (_, left))| !job.tasks.is_empty() && **left == 0)
-            .map(|((job, chain_s), (done, _))| JobTimes {
+            .filter(|(((_, job), _), (_, left))| !job.tasks.is_empty() && **left == 0)
+            .map(|(((id, job), chain_s), (done, _))| JobTimes {
+                part: graph.part(id),
                 user: job.user,
                 response_s: (*done - job.arrival).seconds(),
                 run_s: chain_s.max(job.tasks.clone().map(TaskId).map(core_s).sum::<f64>() / cores),

@@ -22,16 +22,18 @@ impl Workload {
             ))
         };
         let mut notes = Notes::default();
-        match &mut self.kind {
-            Kind::Jobs(_) if is_protocol => return refuse("batch jobs"),
-            Kind::Jobs(jobs) => {
-                jobs.fit(platform, &mut notes)
-                    .map_err(|problem| root.wrong("workload", problem, ""))?;
+        for part in &mut self.parts {
+            match &mut part.kind {
+                Kind::Jobs(_) if is_protocol => return refuse("batch jobs"),
+                Kind::Jobs(jobs) => {
+                    jobs.fit(platform, &mut notes)
+                        .map_err(|problem| root.wrong("workload", problem, ""))?;
+                }
+                Kind::Workflow(workflow) => {
+                    workflow.fit(platform, if is_protocol { 1 } else { u32::MAX }, &mut notes)
+                }
+                _ => {}
             }
-            Kind::Workflow(workflow) => {
-                workflow.fit(platform, if is_protocol { 1 } else { u32::MAX }, &mut notes)
-            }
-            _ => {}
         }
         notes.into_warnings().into_iter().for_each(|warning| root.warn("workload", warning));
         if is_protocol && platform.simgrid.speeds.iter().any(Option::is_some) {
@@ -51,17 +53,21 @@ impl Workload {
     /// Returns whether the workload consists of batch jobs, which request a run time and have no
     /// user's host.
     pub(crate) fn is_batch(&self) -> bool {
-        matches!(self.kind, Kind::Jobs(_))
+        self.kinds().any(|kind| matches!(kind, Kind::Jobs(_)))
     }
 
     /// Returns whether tasks may use several cores.
     pub(crate) fn has_wide_tasks(&self) -> bool {
         self.is_batch()
-            || matches!(&self.kind, Kind::Workflow(workflow) if workflow.has_wide_tasks())
+            || self.kinds().any(|kind| matches!(kind, Kind::Workflow(it) if it.has_wide_tasks()))
     }
 
     /// Returns the time of the last arrival that a file records, in seconds.
     pub(crate) fn recorded_s(&self) -> f64 {
-        if let Kind::Jobs(jobs) = &self.kind { jobs.last_arrival_s() } else { 0.0 }
+        if let Some(Kind::Jobs(jobs)) = self.kinds().next() { jobs.last_arrival_s() } else { 0.0 }
+    }
+
+    fn kinds(&self) -> impl Iterator<Item = &Kind> {
+        self.parts.iter().map(|part| &part.kind)
     }
 }

@@ -101,6 +101,8 @@ pub struct Graph {
     /// Names and demands of the first tasks. Generated workloads have none, which saves memory.
     names: Vec<Box<str>>,
     demands: Vec<Demand>,
+    /// Position of the workload of the first jobs in their mix. It is 0 for the others.
+    parts: Vec<u32>,
     is_batch: bool,
 }
 
@@ -201,6 +203,11 @@ impl Graph {
         &self.jobs
     }
 
+    /// Returns the position of a job's workload in its mix.
+    pub(crate) fn part(&self, job: JobId) -> u32 {
+        self.parts.get(job.index()).copied().unwrap_or(0)
+    }
+
     /// Returns the names of the classes.
     pub fn classes(&self) -> &[String] {
         &self.classes
@@ -283,6 +290,15 @@ impl Builder {
         self.graph.jobs.push(Job { arrival, user, tasks: start..start });
     }
 
+    /// Like [`Self::job`], for the workload at this position of a mix.
+    pub(super) fn job_of(&mut self, part: u32, arrival: SimTime, user: u32) {
+        if part > 0 {
+            self.graph.parts.resize(self.graph.jobs.len(), 0);
+            self.graph.parts.push(part);
+        }
+        self.job(arrival, user);
+    }
+
     /// Adds an object that the user of the current job has.
     pub fn source(&mut self, bytes: u64) -> ObjectId {
         let job = JobId(self.graph.jobs.len().saturating_sub(1) as u32);
@@ -297,6 +313,11 @@ impl Builder {
         let object = self.object(bytes, ObjectOrigin::Common);
         self.common.insert(name.to_owned(), object);
         object
+    }
+
+    /// Like [`Self::common`], with one object for each size: the workloads of a mix may have different toolchains.
+    pub(super) fn common_of_size(&mut self, name: &str, bytes: u64) -> ObjectId {
+        self.common(&format!("{name} of {bytes}"), bytes)
     }
 
     /// Adds a task to the current job, with one output per size in `outputs`. Its inputs must

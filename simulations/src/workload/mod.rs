@@ -1,7 +1,8 @@
 //! Workloads: `[workload]` of a scenario becomes a [`Graph`].
 //!
 //! A workload is read once ([`Workload::read`]) and built for each seed ([`Workload::build`]). It
-//! consists of one job, or of many that arrive over time ([`Arrivals`]). Data are content-addressed
+//! consists of one job, or of many that arrive over time ([`Arrivals`]). A *mix* has several
+//! parts, each with its own kind of jobs, arrivals and users. Data are content-addressed
 //! objects: a host fetches the common input of two tasks once.
 //!
 //! Not modelled: outputs that are thunks of unknown shape (the tasks that a task reveals are
@@ -18,6 +19,7 @@ mod workflow;
 
 use crate::config::{ConfigError, Section};
 use crate::kernel::{Purpose, RandomStream};
+use crate::limits::{TASKS_MAX, WORKLOADS_MAX};
 
 pub use arrivals::Arrivals;
 pub use graph::{Builder, Graph, Job, JobId, Object, ObjectId, ObjectOrigin, Spec, Task, TaskId};
@@ -25,15 +27,23 @@ pub use recording::Recording;
 pub use trace::{RecordedBuild, RecordedMember, RecordedMesh, Trace};
 pub use workflow::Workflow;
 
+use arrivals::Timetable;
 use generate::{Bag, Fan, Fibonacci, Make, Video};
 use graph::Demand;
 use jobs::Jobs;
 
-/// Contents of a scenario's `[workload]`.
+/// Contents of a scenario's `[workload]`, or of all its `[[workload]]`.
 #[derive(Debug)]
 pub struct Workload {
+    parts: Vec<Part>,
+}
+
+/// Jobs of one kind.
+#[derive(Debug)]
+struct Part {
+    name: String,
     kind: Kind,
-    arrivals: Arrivals,
+    timetable: Timetable,
 }
 
 #[derive(Debug)]
@@ -86,6 +96,80 @@ const NAMES: [(&str, Name); 9] = [
 impl Workload {
     /// Reads `[workload]`.
     pub fn read(section: &Section<'_>) -> Result<Self, ConfigError> {
+        Ok(Self { parts: vec![Part::read(section, 0)?] })
+    }
+
+    /// Reads the key `workload` of a scenario: a table, or an array of tables for a mix.
+    pub(crate) fn read_key(root: &Section<'_>) -> Result<Self, ConfigError> {
+        if !root.is_array("workload") {
+            let section = root.section("workload")?;
+            return Self::read(&root.need("workload", section, "a table [workload]")?);
+        }
+        let sections = root.sections("workload")?;
+        if !(1..=WORKLOADS_MAX).contains(&sections.len()) {
+            let allowed = format!("1 to {WORKLOADS_MAX} [[workload]]");
+            return Err(root.wrong("workload", format!("{} tables", sections.len()), allowed));
+        }
+        let mut parts = Vec::<Part>::new();
+        for section in &sections {
+            let next_user = parts.iter().map(|it| it.timetable.next_user()).max();
+            let part = Part::read(section, next_user.unwrap_or(0))?;
+            if matches!(part.kind, Kind::Jobs(_)) && sections.len() > 1 {
+                return Err(section.wrong("kind", "batch jobs cannot be mixed", "another kind"));
+            }
+            if parts.iter().any(|other| other.name == part.name) {
+                let problem = format!("two workloads are called {:?}", part.name);
+                return Err(section.wrong("name", problem, "a name of its own"));
+            }
+            parts.push(part);
+        }
+        Ok(Self { parts })
+    }
+
+    /// Returns true if the scenario has several `[[workload]]`.
+    pub fn is_mix(&self) -> bool {
+        self.parts.len() > 1
+    }
+
+    /// Returns the name of the part at this position.
+    pub(crate) fn name(&self, part: u32) -> &str {
+        &self.parts[part as usize].name
+    }
+
+    /// Returns true for a stream of jobs, and false for a single job.
+    pub(crate) fn has_many_jobs(&self) -> bool {
+        self.is_batch() || self.parts.iter().map(Part::jobs).sum::<usize>() > 1
+    }
+
+    /// Builds the graph for a seed. The jobs of a part do not depend on the parts after it.
+    pub fn build(&self, seed: u64) -> Result<Graph, TooLarge> {
+        // The builder would notice this only after it has filled gigabytes.
+        if self.parts.iter().map(Part::least_tasks).fold(0, usize::saturating_add) > TASKS_MAX {
+            return Err(TooLarge);
+        }
+        let mut jobs = Vec::new();
+        for (at, part) in (0..).zip(&self.parts) {
+            let drawn = (0..).zip(part.timetable.draw(seed, at));
+            jobs.extend(drawn.map(|(number, (arrival, user))| (arrival, at, number, user)));
+        }
+        jobs.sort_unstable();
+        let mut builder = Builder::default();
+        for (arrival, part, number, user) in jobs {
+            if builder.is_full() {
+                return Err(TooLarge);
+            }
+            if !self.is_batch() {
+                builder.job_of(part, arrival, user);
+            }
+            let mut rng = RandomStream::of_pair(seed, Purpose::Workload, part, number);
+            self.parts[part as usize].generate(&mut builder, &mut rng);
+        }
+        builder.finish().ok_or(TooLarge)
+    }
+}
+
+impl Part {
+    fn read(section: &Section<'_>, next_user: u32) -> Result<Self, ConfigError> {
         let name = section.choice("kind", &NAMES)?;
         let names = NAMES.map(|(name, _)| name).join(", ");
         let kind = match section.need("kind", name, &names)? {
@@ -99,50 +183,40 @@ impl Workload {
             Name::Workflow => Kind::Workflow(Workflow::read(section)?),
             Name::Jobs => Kind::Jobs(Jobs::read(section)?),
         };
-        let arrivals = Arrivals::read(section)?;
+        let timetable = Timetable::read(section, next_user)?;
+        let name = section.text("name")?.or(section.text("kind")?).unwrap_or_default().to_owned();
         section.finish()?;
-        Ok(Self { kind, arrivals })
+        Ok(Self { name, kind, timetable })
     }
 
-    /// Returns true for a stream of jobs, and false for a single job.
-    pub(crate) fn has_many_jobs(&self) -> bool {
-        self.is_batch() || self.arrivals.count > 1
+    fn jobs(&self) -> usize {
+        self.timetable.arrivals.count as usize
     }
 
-    /// Builds the graph for a seed.
-    pub fn build(&self, seed: u64) -> Result<Graph, TooLarge> {
+    /// Returns a lower bound on the number of its tasks.
+    fn least_tasks(&self) -> usize {
         let tasks = match &self.kind {
             Kind::Bag(bag) => bag.len(),
             Kind::Workflow(workflow) => workflow.len(),
             Kind::Jobs(jobs) => jobs.len(),
             _ => 1,
         };
-        // The builder would notice this only after it has filled gigabytes.
-        if tasks.saturating_mul(self.arrivals.count as usize) > crate::limits::TASKS_MAX {
-            return Err(TooLarge);
+        tasks.max(1).saturating_mul(self.jobs())
+    }
+
+    /// Adds the tasks of one job.
+    fn generate(&self, builder: &mut Builder, rng: &mut RandomStream) {
+        match &self.kind {
+            Kind::Bag(bag) => bag.generate(builder, rng),
+            Kind::Fan(fan) => fan.generate(builder, rng),
+            Kind::Fibonacci(fibonacci) => fibonacci.generate(builder, rng),
+            Kind::Make(make) => make.generate(builder, rng),
+            Kind::Video(video) => video.generate(builder, rng),
+            Kind::Recording(recording) => recording.generate(builder, rng),
+            Kind::Trace(trace) => trace.generate(builder),
+            Kind::Workflow(workflow) => workflow.generate(builder),
+            Kind::Jobs(jobs) => jobs.generate(builder),
         }
-        let mut builder = Builder::default();
-        for (n, (arrival, user)) in self.arrivals.draw(seed).into_iter().enumerate() {
-            if builder.is_full() {
-                return Err(TooLarge);
-            }
-            if !self.is_batch() {
-                builder.job(arrival, user);
-            }
-            let mut rng = RandomStream::new(seed, Purpose::Workload, n as u64);
-            match &self.kind {
-                Kind::Bag(bag) => bag.generate(&mut builder, &mut rng),
-                Kind::Fan(fan) => fan.generate(&mut builder, &mut rng),
-                Kind::Fibonacci(fibonacci) => fibonacci.generate(&mut builder, &mut rng),
-                Kind::Make(make) => make.generate(&mut builder, &mut rng),
-                Kind::Video(video) => video.generate(&mut builder, &mut rng),
-                Kind::Recording(recording) => recording.generate(&mut builder, &mut rng),
-                Kind::Trace(trace) => trace.generate(&mut builder),
-                Kind::Workflow(workflow) => workflow.generate(&mut builder),
-                Kind::Jobs(jobs) => jobs.generate(&mut builder),
-            }
-        }
-        builder.finish().ok_or(TooLarge)
     }
 }
 

@@ -82,7 +82,7 @@ impl Recording {
     pub(super) fn generate(&self, builder: &mut Builder, rng: &mut RandomStream) {
         let mut made = Made::default();
         for (at, call) in self.calls.iter().enumerate() {
-            let toolchain = builder.common("toolchain", self.toolchain);
+            let toolchain = builder.common_of_size("toolchain", self.toolchain);
             let (mut inputs, size) = match call.kind.as_str() {
                 "ar" => {
                     let objects = made.remove_loose(sharers(&self.calls[at..]));

@@ -17,6 +17,7 @@ mod invariants;
 mod membership;
 mod mesh;
 mod metrics;
+mod mixes;
 mod node;
 mod overlay;
 mod policies;

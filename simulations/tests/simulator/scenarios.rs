@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use mesh_simulations::config::Document;
-use mesh_simulations::experiment::{Calibration, Comparison, Scenario, run_seeds};
+use mesh_simulations::experiment::{Calibration, Comparison, Runs, Scenario, run_seeds};
 use mesh_simulations::kernel::SimDuration;
 use mesh_simulations::simulation::Summary;
 use mesh_simulations::workload::Trace;
@@ -193,6 +193,23 @@ fn critical_path_slows_short_builds_down() {
     };
     let (lifo, critical) = (slowdown("lifo"), slowdown("critical-path"));
     assert!(critical > 1.2 * lifo, "{lifo} {critical}");
+}
+
+/// Returns the highest mean slowdown of a user's edits beside a smaller batch.
+fn slowdown_of_edits(settings: &[&str]) -> f64 {
+    let small = ["workload.0.tasks=400", "workload.1.units=20", "workload.2.arrivals.count=4"];
+    let scenario = scenario("mixed", &[&small, settings].concat());
+    let (runs, users) = Runs::with_users(&scenario, &[1]);
+    assert!(runs.errors.is_empty() && runs.cutoffs.is_empty(), "{runs:?}");
+    let edits = users.means().into_iter().filter(|it| it.workload == "edits");
+    edits.map(|it| it.slowdown.mean).reduce(f64::max).unwrap()
+}
+
+#[test]
+fn edits_wait_for_a_batch_in_one_queue_but_not_on_nodes() {
+    let nodes = slowdown_of_edits(&[]);
+    let queue = slowdown_of_edits(&["fidelity=flow", "policy.name=fifo"]);
+    assert!(queue > 2.0 * nodes, "{queue} {nodes}");
 }
 
 #[test]

@@ -71,6 +71,22 @@ fn a_simple_run_has_the_expected_makespan() {
 }
 
 #[test]
+fn a_mix_reports_the_slowdown_of_each_user() {
+    let place = Place::new();
+    let late =
+        "[[workload]]\nname = 'late'\nkind = 'bag'\nwork = 1\narrivals = { count = 1, start = 1 }";
+    let scenario = place.scenario(&(SCENARIO.replace("[workload]", "[[workload]]") + late));
+    let out = place.directory.path().join("out");
+    let run = place.sim("run", &scenario, &["--json", "--out", out.to_str().unwrap()]).ok();
+    let user = &serde_json::from_str::<Value>(&run).unwrap()["users"][1];
+    assert_eq!((&user["user"], &user["workload"]), (&1.into(), &"late".into()));
+    assert_eq!(user["slowdown_mean"]["mean"], 3.0);
+    assert_eq!(fs::read_to_string(out.join("users.csv")).unwrap().lines().count(), 1 + 3 * 2);
+    let shown = place.sim("run", &scenario, &[]).stderr;
+    assert!(shown.lines().any(|it| it.contains(" 3.00000 ") && it.ends_with("late")), "{shown}");
+}
+
+#[test]
 fn the_number_of_threads_does_not_change_the_files() {
     let place = Place::new();
     let random =

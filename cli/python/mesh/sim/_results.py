@@ -85,10 +85,12 @@ class Result:
 
 
 class Run(Result):
-    """Result of one scenario. Its further tables describe the first seed."""
+    """Result of one scenario. Its tables other than `summary` and `users` describe the first seed."""
 
     def __init__(self, directory: Path, description: Mapping[str, Any]) -> None:
         super().__init__(directory, description)
+        #: Response times and slowdowns, with one row per seed, user and workload.
+        self.users = self._read(directory / "users.csv", ["workload"])
         self.hosts = self._read(directory / "hosts.csv", ["name", "group"])
         self.tasks = self._read(directory / "tasks.csv", ["name", "class"])
         self.transfers = self._read(directory / "transfers.csv")

@@ -5,7 +5,7 @@ use std::io::{self, BufWriter};
 use std::path::Path;
 
 use mesh_simulations::experiment::{
-    write_hosts, write_outages, write_summaries, write_tasks, write_transfers,
+    Users, write_hosts, write_outages, write_summaries, write_tasks, write_transfers,
 };
 use mesh_simulations::report::{Figure, RunReport, write_trace};
 use serde_json::{Value, json};
@@ -58,6 +58,10 @@ impl<'a> Directory<'a> {
             ));
         }
         Ok(())
+    }
+
+    pub(super) fn write_users(&self, users: &Users<'_>) -> Result<(), CliError> {
+        self.write("users.csv", |file| users.write(file))
     }
 
     /// Writes the page, its figures, and `json`, to which it adds a list of the figures.

@@ -10,7 +10,7 @@ use std::path::Path;
 use mesh_simulations::config::{ConfigError, Document};
 use mesh_simulations::experiment::{
     Calibration, Comparison, Difference, Grid, Inventory, Runs, Scenario, SimulationError, Sweep,
-    SweepError, SweepResult, machine_toml,
+    SweepError, SweepResult, Users, machine_toml,
 };
 use mesh_simulations::kernel::SimDuration;
 use mesh_simulations::simulation::RunError;
@@ -44,12 +44,12 @@ fn run_scenario(args: &SimRunArgs) -> Result<(), CliError> {
 }
 
 /// Simulates all seeds and prints the warnings. Fails with the error of the first seed that has one.
-fn simulate(scenario: &Scenario, seeds: &[u64]) -> Result<Runs, CliError> {
-    let mut runs = Runs::new(scenario, seeds);
+fn simulate<'a>(scenario: &'a Scenario, seeds: &[u64]) -> Result<(Runs, Users<'a>), CliError> {
+    let (mut runs, users) = Runs::with_users(scenario, seeds);
     warn(&runs.warnings);
     match std::mem::take(&mut runs.errors).into_iter().next() {
         Some((_, error)) => Err(error.into()),
-        None => Ok(runs),
+        None => Ok((runs, users)),
     }
 }
 
@@ -109,7 +109,7 @@ fn sweep(args: &SimSweepArgs) -> Result<(), CliError> {
 fn compare(args: &SimCompareArgs) -> Result<(), CliError> {
     let (first, seeds) = read(&args.first, &args.settings, &args.set_a)?;
     let (second, _) = read(&args.second, &args.settings, &args.set_b)?;
-    let (first, second) = (simulate(&first, &seeds)?, simulate(&second, &seeds)?);
+    let (first, second) = (simulate(&first, &seeds)?.0, simulate(&second, &seeds)?.0);
     let comparison = Comparison::new(&first.summaries, &second.summaries);
     let cutoff = [("A", first), ("B", second)]
         .iter()

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::BufReader;
 
 use mesh_simulations::config::Document;
-use mesh_simulations::experiment::{Scenario, SimulationError, mean_interval};
+use mesh_simulations::experiment::{Interval, Scenario, SimulationError, UserMeans, mean_interval};
 use mesh_simulations::limits::HISTORY_MAX;
 use mesh_simulations::provenance::{InputFile, VERSION};
 use mesh_simulations::report::{RunReport, SweepReport, answer};
@@ -14,9 +14,12 @@ use serde_json::{Map, Value, json};
 use super::directory::Directory;
 use super::{ensure_complete, figure, finite, simulate, warn};
 use crate::args::{SimOutput, SimSweepArgs};
-use crate::commands::{one_line, print_data, print_line};
+use crate::commands::{counted, one_line, print_data, print_line};
 use crate::error::CliError;
 use crate::ui::stderr;
+
+/// Maximum number of rows in the table of users on the terminal.
+const USERS_SHOWN: usize = 20;
 
 /// Metrics of each seed.
 type Summaries = [(u64, Summary)];
@@ -48,7 +51,7 @@ pub(super) fn report(
     (document, scenario, seeds): (&Document, &Scenario, &[u64]),
     mut json: Value,
 ) -> Result<(), CliError> {
-    let mut runs = simulate(scenario, seeds)?;
+    let (mut runs, users) = simulate(scenario, seeds)?;
     if output.out.is_some() && runs.first.as_ref().is_some_and(|it| it.history.is_partial) {
         let limit = [format!(
             "the files and figures have only the first {HISTORY_MAX} transfers and outages"
@@ -64,12 +67,15 @@ pub(super) fn report(
     json["answer"] = json!(answer);
     json["seeds"] = json!(seeds.len());
     json["columns"] = Value::Object(Map::from_iter(columns));
+    let user_means = users.means();
+    json["users"] = user_means.iter().map(user_json).collect();
     describe(&mut json, (document, &scenario.inputs, seeds), &runs.warnings, runs.cutoff());
     if let (Some(path), Some(outcome)) = (&output.out, &runs.first) {
         let graph = &scenario.workload.build(seeds[0]).map_err(SimulationError::from)?;
         let report = RunReport { document, scenario, runs: &runs.summaries, graph, outcome };
         let directory = Directory::create(path)?;
         directory.write_tables(&report, seeds[0])?;
+        directory.write_users(&users)?;
         let figures = report.figures();
         directory.write_report(&report.html_with(&figures), &figures, &mut json)?;
         stderr::write_line(format_args!("wrote {}", path.display()));
@@ -80,6 +86,9 @@ pub(super) fn report(
         // Scripts read the standard output as a table.
         stderr::write_line(format_args!("{answer}"));
         print(&runs.summaries)?;
+        if scenario.workload.is_mix() {
+            show_users(user_means);
+        }
     }
     ensure_complete(runs.cutoff())
 }
@@ -104,6 +113,37 @@ pub(super) fn report_sweep(
     }
     stderr::write_line(format_args!("{}", one_line(&answer)));
     print_data(table.display())
+}
+
+fn user_json(means: &UserMeans<'_>) -> Value {
+    let interval =
+        |it: Interval| json!({ "mean": finite(it.mean), "half_width": finite(it.half_width) });
+    json!({
+        "user": means.user,
+        "workload": means.workload,
+        "response_mean_s": interval(means.response_s),
+        "slowdown_mean": interval(means.slowdown),
+    })
+}
+
+/// Shows the users that wait most, on the standard error.
+fn show_users(mut users: Vec<UserMeans<'_>>) {
+    // A user without a finished job has no slowdown, and comes first.
+    let rank = |it: &UserMeans<'_>| finite(it.slowdown.mean).unwrap_or(f64::INFINITY);
+    users.sort_by(|a, b| rank(b).total_cmp(&rank(a)));
+    stderr::write_line(format_args!(
+        "{:>6} {:>14} {:>16}  workload",
+        "user", "slowdown_mean", "response_mean_s"
+    ));
+    for UserMeans { user, workload, response_s, slowdown, .. } in users.iter().take(USERS_SHOWN) {
+        let (slowdown, response_s) = (figure(slowdown.mean), figure(response_s.mean));
+        let workload = one_line(workload);
+        stderr::write_line(format_args!("{user:>6} {slowdown:>14} {response_s:>16}  {workload}"));
+    }
+    if users.len() > USERS_SHOWN {
+        let more = counted(users.len() - USERS_SHOWN, "more row");
+        stderr::write_line(format_args!("{more}; --out writes all to users.csv"));
+    }
 }
 
 /// Prints one line per column.

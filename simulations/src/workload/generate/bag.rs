@@ -35,7 +35,7 @@ impl Bag {
     }
 
     pub(in crate::workload) fn generate(&self, builder: &mut Builder, rng: &mut RandomStream) {
-        let common = (self.common > 0).then(|| builder.common("common", self.common));
+        let common = (self.common > 0).then(|| builder.common_of_size("common", self.common));
         for _ in 0..self.tasks {
             let work = self.work.sample(rng);
             let memory = bytes(&self.memory, rng);

@@ -44,7 +44,7 @@ impl Make {
     }
 
     pub(in crate::workload) fn generate(&self, builder: &mut Builder, rng: &mut RandomStream) {
-        let toolchain = builder.common("toolchain", self.toolchain);
+        let toolchain = builder.common_of_size("toolchain", self.toolchain);
         let mut archives = vec![toolchain];
         for library in 0..self.libraries {
             // The first libraries get the remaining units.

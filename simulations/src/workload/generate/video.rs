@@ -42,7 +42,7 @@ impl Video {
     }
 
     pub(in crate::workload) fn generate(&self, builder: &mut Builder, rng: &mut RandomStream) {
-        let tools = builder.common("encoder", self.tools);
+        let tools = builder.common_of_size("encoder", self.tools);
         let mut chunks = Vec::with_capacity(self.chunks as usize);
         // States of the previous chunk in the current batch: as encoded independently, and as
         // rebased.

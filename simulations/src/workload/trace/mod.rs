@@ -159,7 +159,7 @@ impl Trace {
             .enumerate()
             .map(|(at, shared)| {
                 if shared.is_common {
-                    builder.common(&format!("trace {at}"), shared.bytes)
+                    builder.common_of_size(&format!("trace {at}"), shared.bytes)
                 } else {
                     builder.source(shared.bytes)
                 }
