@@ -31,8 +31,8 @@ pub const KEPT_OUTPUTS: usize = 4096;
 /// lease.
 pub const CLAIM_CORES: u32 = 1024;
 
-/// Maximum number of requesters that a worker serves at the same time. More would get one core each
-/// and need their trees fetched for it.
+/// Maximum number of requesters among which a busy worker divides its slots. More would get one core each
+/// and need their trees fetched for it, so they take turns.
 pub const CLAIM_STREAMS: usize = 8;
 
 /// Interval at which each end of a claim stream sends a message.
@@ -86,7 +86,7 @@ pub const CLAIM_SHARE: Span = Span::from_s(1);
 /// Time that a draining worker waits for running jobs before it hands them back.
 pub const DRAIN_TIMEOUT: Span = Span::from_s(30);
 
-/// Core time by which one requester may be ahead of the others before fairness outweighs the trees
+/// Time of a worker by which one requester may be ahead of the others before fairness outweighs the trees
 /// that the worker has: about the cost of fetching a toolchain.
 pub const FAIR_SHARE: Span = Span::from_s(20);
 

@@ -12,6 +12,7 @@ mod directed;
 mod early;
 mod experiments;
 mod external;
+mod fairness;
 mod files;
 mod invariants;
 mod membership;

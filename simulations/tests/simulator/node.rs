@@ -289,7 +289,7 @@ fn an_external_policy_places_the_tasks_of_each_user() {
         PROGRAM,
         "policy.ahead=1",
         "platform.hosts.0.count=2",
-        "workload.arrivals={ count = 4, every = 1, users = 2 }",
+        "workload.arrivals={ count = 12, every = 1, users = 2 }",
         "platform.hosts.1.churn={ up = { distribution = 'exponential', mean = 5 }, down = 1 }",
     ];
     assert!(run(&busy).summary.aborted > 0);

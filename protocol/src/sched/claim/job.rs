@@ -24,6 +24,10 @@ pub(super) struct Stream {
     pub(super) widest: u32,
     pub(super) leases: BTreeSet<LeaseId>,
     pub(super) running_cores: u32,
+    /// True if the requester has ever sent a lease.
+    pub(super) has_leased: bool,
+    /// True while the requester has to make way for others: it has no window, and only its running jobs stay.
+    pub(super) is_suspended: bool,
     pub(super) last_received: Time,
     /// True if the requester has ever sent a message.
     pub(super) is_answered: bool,
@@ -51,6 +55,8 @@ impl Stream {
             widest: window.cores(),
             leases: BTreeSet::new(),
             running_cores: 0,
+            has_leased: false,
+            is_suspended: false,
             last_received: now,
             is_answered: false,
             last_sent: now,
@@ -63,9 +69,9 @@ impl Stream {
         }
     }
 
-    /// Returns true if the requester has work for this machine, as far as known.
+    /// Returns true if the requester has work for this machine, as far as known, and may send it.
     pub(super) fn is_active(&self) -> bool {
-        self.dry_since.is_none() || !self.leases.is_empty()
+        !self.is_suspended && (self.dry_since.is_none() || !self.leases.is_empty())
     }
 
     /// Records that the requester has no work.
@@ -143,4 +149,10 @@ pub(super) enum Stage {
     Fetching,
     Queued { thunk: Arc<Thunk>, is_prepared: bool },
     Running { since: Time, cores: u32 },
+}
+
+impl Stage {
+    pub(super) fn is_running(&self) -> bool {
+        matches!(self, Self::Running { .. })
+    }
 }

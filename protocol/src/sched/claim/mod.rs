@@ -2,7 +2,7 @@
 //! allows.
 //!
 //! Goals: a free slot gets work within moments of an offer; the next jobs are fetched and prepared
-//! while others run; never more cores busy than there are slots; requesters share the slots by weight;
+//! while others run; never more cores busy than there are slots; requesters take [`turns`], by weight;
 //! no window promises cores that the owner uses; when a requester vanishes, its short jobs are stopped within seconds,
 //! and its long ones continue for a while as [`orphans`]. Non-goals: choosing thunks (the requester knows its graph),
 //! and stopping running jobs for the sake of fairness.
@@ -23,6 +23,7 @@ mod orphans;
 mod progress;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod windows;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -127,6 +128,8 @@ pub struct Claims {
     orphans: Orphans,
     /// Cores of the running jobs, including orphans.
     running_cores: u32,
+    /// Time until which requesters have been charged for their running jobs.
+    charged_at: Time,
     next_stream: u64,
     next_order: u64,
     /// Time to look for another requester.
@@ -154,6 +157,7 @@ impl Claims {
             jobs: BTreeMap::new(),
             orphans: Orphans::default(),
             running_cores: 0,
+            charged_at: Time::ZERO,
             next_stream: 0,
             next_order: 0,
             next_claim: None,
@@ -223,7 +227,7 @@ impl Claims {
                 self.drop_orphans(Time::MAX, effects);
             }
             Input::Evict => {
-                self.hand_back(now, |_| true, effects);
+                self.hand_back(now, |_, _| true, effects);
                 self.drop_orphans(Time::MAX, effects);
             }
             Input::Weights(weights) => self.weights = weights,
@@ -234,7 +238,8 @@ impl Claims {
     }
 
     /// Checks the invariants after each event, in builds with assertions: every lease belongs to
-    /// its stream, and the number of busy cores is that of the running jobs.
+    /// its stream, the number of busy cores is that of the running jobs, and no job of a suspended
+    /// requester waits.
     fn check_invariants(&self) {
         let cores = |state: &JobState| match state.stage {
             Stage::Running { cores, .. } => cores,
@@ -249,6 +254,8 @@ impl Claims {
         debug_assert!(self.jobs.keys().copied().eq(leases), "in the same order");
         let streams = self.streams.values().map(|stream| stream.running_cores);
         debug_assert_eq!(streams.sum::<u32>(), leased_cores);
+        let is_suspended = |job: &JobKey| self.streams[&job.stream].is_suspended;
+        debug_assert!(self.jobs.iter().all(|(job, state)| cores(state) > 0 || !is_suspended(job)));
     }
 
     /// Returns the time when [`Claims::handle_timeout`] must be called.
@@ -261,25 +268,29 @@ impl Claims {
 
     /// Performs all actions that are due.
     pub fn handle_timeout(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        let due: Vec<StreamId> = self
-            .streams
-            .iter()
-            .filter(|(_, stream)| self.deadline(stream).is_some_and(|due| due <= now))
-            .map(|(id, _)| *id)
-            .collect();
-        for stream in due {
+        for stream in self.due_streams(now) {
             self.on_stream_due(now, stream, effects);
         }
         self.drop_orphans(now, effects);
         if self.drain.is_some_and(|bound| bound <= now) {
-            self.hand_back(now, |_| true, effects);
+            self.hand_back(now, |_, _| true, effects);
         }
         if self.next_claim.is_some_and(|claim| claim <= now) {
             self.next_claim = None;
             self.claim(now, effects);
         }
         self.reschedule(now, effects);
+        // The requester of a closed stream is a rival of the idle ones, whose stay ends with that.
+        while let Some(stream) = self.due_streams(now).pop() {
+            self.on_stream_due(now, stream, effects);
+            self.reschedule(now, effects);
+        }
         self.check_invariants();
+    }
+
+    fn due_streams(&self, now: Time) -> Vec<StreamId> {
+        let is_due = |stream| self.deadline(stream).is_some_and(|due| due <= now);
+        self.streams.iter().filter(|(_, stream)| is_due(stream)).map(|(id, _)| *id).collect()
     }
 
     fn on_stream_due(&mut self, now: Time, id: StreamId, effects: &mut Vec<Effect>) {
@@ -294,7 +305,8 @@ impl Claims {
             // arrive.
             if stream.leaving.is_none() {
                 stream.leaving = Some(now);
-                let (peer, dry_since) = (stream.peer, stream.dry_since);
+                let (peer, dry_since) =
+                    (stream.peer, stream.dry_since.filter(|_| !stream.is_suspended));
                 if let Some(since) = dry_since.filter(|_| self.free_slots() > 0) {
                     self.offer_table.record_in_vain(now, peer, since);
                 }
@@ -340,7 +352,7 @@ impl Claims {
     fn on_lease(&mut self, now: Time, id: StreamId, lease: Lease, effects: &mut Vec<Effect>) {
         let job = JobKey { stream: id, lease: lease.lease };
         let Some(stream) = self.streams.get_mut(&id) else { return };
-        (stream.dry_since, stream.leaving) = (None, None);
+        (stream.dry_since, stream.leaving, stream.has_leased) = (None, None, true);
         self.offer_table.record_lease(stream.peer);
         if self.jobs.contains_key(&job) || self.adopt(now, job, lease.thunk, effects) {
             return;
@@ -400,13 +412,10 @@ impl Claims {
             return;
         }
         let Some(job) = self.lease_of(job) else { return };
-        let Some(JobState { stage: Stage::Running { since, cores }, .. }) = self.jobs.get(&job)
-        else {
+        if !self.jobs.get(&job).is_some_and(|state| state.stage.is_running()) {
             return;
-        };
-        let used = (now - *since).saturating_mul(u64::from(*cores));
+        }
         if let Some(stream) = self.streams.get(&job.stream) {
-            self.offer_table.serve(stream.peer, used / self.weight(stream.peer).into());
             self.offer_table.reset_backoff(&stream.peer);
         }
         self.finish(now, job, end, objects, effects);
@@ -421,7 +430,8 @@ impl Claims {
         objects: Vec<InlineObject>,
         effects: &mut Vec<Effect>,
     ) {
-        let timeline = self.remove_job(job).map(|state| state.timeline(now)).unwrap_or_default();
+        let timeline =
+            self.remove_job(now, job).map(|state| state.timeline(now)).unwrap_or_default();
         let end = end.map_err(|Failure { class, reason }| match class {
             // The requester would take it for its own disk.
             FailureClass::DiskFull => LeaseFailure {
@@ -437,12 +447,13 @@ impl Claims {
     }
 
     /// Removes a job and returns its state.
-    fn remove_job(&mut self, job: JobKey) -> Option<JobState> {
+    fn remove_job(&mut self, now: Time, job: JobKey) -> Option<JobState> {
         let state = self.jobs.remove(&job)?;
         if let Some(stream) = self.streams.get_mut(&job.stream) {
             stream.leases.remove(&job.lease);
         }
         if let Stage::Running { cores, .. } = state.stage {
+            self.charge(now);
             self.running_cores -= cores;
             if let Some(stream) = self.streams.get_mut(&job.stream) {
                 stream.running_cores -= cores;
@@ -452,13 +463,7 @@ impl Claims {
     }
 
     fn drop_job(&mut self, now: Time, job: JobKey, effects: &mut Vec<Effect>) {
-        let Some(JobState { stage, key, .. }) = self.remove_job(job) else { return };
-        if let (Stage::Running { since, cores }, Some(stream)) =
-            (&stage, self.streams.get(&job.stream))
-        {
-            let used = (now - *since).saturating_mul(u64::from(*cores));
-            self.offer_table.serve(stream.peer, used / self.weight(stream.peer).into());
-        }
+        let Some(JobState { stage, key, .. }) = self.remove_job(now, job) else { return };
         if !matches!(stage, Stage::Queued { is_prepared: false, .. }) {
             effects.push(Effect::Stop(key));
         }
@@ -479,11 +484,16 @@ impl Claims {
         self.streams.remove(&id);
     }
 
-    /// Hands back all jobs in a matching stage.
-    fn hand_back(&mut self, now: Time, which: impl Fn(&Stage) -> bool, effects: &mut Vec<Effect>) {
+    /// Hands back all jobs with a matching stream and stage.
+    fn hand_back(
+        &mut self,
+        now: Time,
+        which: impl Fn(&Stream, &Stage) -> bool,
+        effects: &mut Vec<Effect>,
+    ) {
         let mut back: BTreeMap<StreamId, BTreeSet<LeaseId>> = BTreeMap::new();
         for (job, state) in &self.jobs {
-            if which(&state.stage) {
+            if self.streams.get(&job.stream).is_some_and(|stream| which(stream, &state.stage)) {
                 back.entry(job.stream).or_default().insert(job.lease);
             }
         }
@@ -500,19 +510,17 @@ impl Claims {
     fn reschedule(&mut self, now: Time, effects: &mut Vec<Effect>) {
         if self.drain.is_some() || self.slots == 0 {
             // No lease may wait in the queue of a machine that does not run jobs.
-            self.hand_back(now, |stage| !matches!(stage, Stage::Running { .. }), effects);
+            self.hand_back(now, |_, stage| !stage.is_running(), effects);
         }
-        if self.drain.is_some() || self.free_slots() == 0 {
-            // A requester that receives an empty window does not report that it has no work.
-            for stream in self.streams.values_mut().filter(|stream| stream.leases.is_empty()) {
-                stream.dry_since.get_or_insert(now);
-            }
-        }
-        self.follow_offers(now);
+        self.rotate();
         self.start_queued(now, effects);
         self.prepare_queued(now, effects);
+        self.assume_dry(now);
+        self.follow_offers(now);
         self.send_windows(now, effects);
         self.send_progress(now, effects);
+        // A requester holds it against a worker if leases come back before the empty window.
+        self.hand_back(now, |stream, stage| stream.is_suspended && !stage.is_running(), effects);
         self.plan_claim(now);
         self.end_drain(effects);
     }

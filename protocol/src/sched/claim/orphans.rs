@@ -94,7 +94,7 @@ impl Claims {
         if !has_room || now - since < limits::RESUME_RUN_TIME {
             return false;
         }
-        self.remove_job(job);
+        self.remove_job(now, job);
         self.running_cores += cores;
         let until = now
             + if is_closed { limits::SUCCESSOR_WAIT } else { limits::RESUME_WAIT.max(now - since) };
@@ -115,6 +115,7 @@ impl Claims {
         let Some((&key, &Orphan { started, cores, .. })) = found.filter(|_| has_room) else {
             return false;
         };
+        self.charge(now);
         let Some(stream) = self.streams.get_mut(&job.stream) else { return false };
         self.orphans.0.remove(&key);
         stream.leases.insert(job.lease);

@@ -2,6 +2,7 @@
 //! together.
 
 mod crowds;
+mod turns;
 
 use std::collections::VecDeque;
 

@@ -4,13 +4,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::job::{JobState, Stage, Stream};
+use super::turns::Vacancy;
 use super::{Claims, Effect, JobKey};
 use crate::limits;
 use crate::name::ThunkName;
 use crate::peer::{PeerId, StreamId};
+use crate::random::Random;
 use crate::thunk::Thunk;
-use crate::time::Time;
+use crate::time::{Span, Time};
 use crate::wire::claim::{FromWorker, Open, Window, progress_mark};
+
+/// Delay of a claim for which another requester has to make way. An offer that idle workers serve is withdrawn by then.
+const IDLE_WORKERS_FIRST: Span = limits::OFFER_INTERVAL.saturating_mul(2);
 
 impl Claims {
     /// Starts fetched jobs while slots are free.
@@ -21,6 +26,7 @@ impl Claims {
             if cores == 0 || self.running_cores + cores > self.slots {
                 return;
             }
+            self.begin_turn(now, job.stream);
             let Some(state) = self.jobs.get_mut(&job) else { return };
             state.stage = Stage::Running { since: now, cores };
             self.running_cores += cores;
@@ -57,17 +63,12 @@ impl Claims {
         self.jobs.values().filter(is_prepared).count()
     }
 
-    /// Returns the oldest queued job of the requester with the fewest busy cores for its weight.
+    /// Returns the oldest queued job of the requester whose turn it is.
     fn next_queued(&self) -> Option<(JobKey, ThunkName, Arc<Thunk>)> {
-        let queued = self.jobs.iter().filter_map(|(job, state)| match &state.stage {
-            Stage::Queued { thunk, .. } => {
-                let busy = self
-                    .streams
-                    .get(&job.stream)
-                    .map_or(0, |stream| stream.running_cores * 1000 / self.weight(stream.peer));
-                Some(((busy, state.order), (*job, state.name, thunk)))
-            }
-            _ => None,
+        let queued = self.jobs.iter().filter_map(|(job, state)| {
+            let Stage::Queued { thunk, .. } = &state.stage else { return None };
+            let stream = self.streams.get(&job.stream).filter(|it| !it.is_suspended)?;
+            Some(((self.rank(stream), state.order), (*job, state.name, thunk)))
         });
         let (_, (job, name, thunk)) = queued.min_by_key(|(rank, _)| *rank)?;
         Some((job, name, thunk.clone()))
@@ -105,12 +106,29 @@ impl Claims {
         let slots = self.share(self.free_slots(), peer, stream);
         // A prefetched job would start on a core of the owner.
         let prefetch = if slots == 0 || self.free < self.slots { 0 } else { slots / 4 + 1 };
-        Window { slots, prefetch }
+        // A requester without a core waits for the end of another's job. With a slot less, it prefers idle workers, and
+        // moves the lease to one. Only a trusted member gets leases without a slot.
+        let is_full = self.running_cores >= self.slots.min(self.free);
+        let must_wait = is_full && stream.is_some_and(|it| it.resumes && it.running_cores == 0);
+        let waiting = slots.min(must_wait.into());
+        Window { slots: slots - waiting, prefetch: prefetch + waiting }
+    }
+
+    /// Marks the streams without leases and slots as dry, because their requesters do not report that they have no work.
+    pub(super) fn assume_dry(&mut self, now: Time) {
+        let silent = self.streams.iter().filter(|(_, it)| {
+            it.leases.is_empty()
+                && it.dry_since.is_none()
+                && self.window(it.peer, Some(it)).slots == 0
+        });
+        for id in Vec::from_iter(silent.map(|(id, _)| *id)) {
+            self.streams.entry(id).and_modify(|stream| stream.dry_since = Some(now));
+        }
     }
 
     /// Returns the part of some slots that a requester gets among those with work.
     pub(super) fn share(&self, slots: u32, peer: PeerId, stream: Option<&Stream>) -> u32 {
-        let leaving = stream.is_some_and(|stream| stream.leaving.is_some());
+        let leaving = stream.is_some_and(|stream| stream.leaving.is_some() || stream.is_suspended);
         let full = self.jobs.len() >= limits::CLAIM_LEASES;
         if slots == 0 || self.drain.is_some() || leaving || full {
             return 0;
@@ -140,46 +158,41 @@ impl Claims {
         }
     }
 
-    /// Schedules the search for another requester, if there is a free slot or stream for one.
+    /// Schedules the search for another requester, if there is a seat for one.
     pub(super) fn plan_claim(&mut self, now: Time) {
         let idle = self.has_idle_slot();
         let soon = if idle { now + self.claim_spread } else { now + limits::CLAIM_SHARE };
         let planned = self.next_claim.is_some_and(|claim| now < claim && claim <= soon);
-        if planned || !self.can_claim() {
+        if planned {
             return;
         }
+        let Some(vacancy) = self.vacancy() else { return };
         let share = self.last_claim.map_or(now, |last| last + limits::CLAIM_SHARE);
-        let at = if idle { now } else { share.max(now) };
+        let wait = if vacancy.is_free() { Span::ZERO } else { IDLE_WORKERS_FIRST };
+        let at = if idle { now } else { share.max(now + wait) };
         let mut random = self.random.clone();
         let spread = at + random.span_below(self.claim_spread);
         // In a simulation only claims advance the generator, so that omitted events change no delay.
         if self.simulation.is_none() {
             self.random = random;
         }
-        let attached = self.attached();
-        let choice = self.offer_table.choose(
-            now,
-            &self.me,
-            &self.holds,
-            &attached,
-            &mut self.random.clone(),
-        );
-        self.next_claim = match choice {
+        self.next_claim = match self.choose(now, vacancy, &mut self.random.clone()) {
             Some(_) => Some(spread),
             None => self.offer_table.next_chance(now),
         };
     }
 
-    fn can_claim(&self) -> bool {
-        // Workers stay in crowds for long, so leaving one must not delay the next claim.
-        let staying =
-            self.streams.values().filter(|it| it.leaving.is_none() || it.crowd == 0).count();
-        let few = self.streams.len() < limits::CLAIM_STREAMS && staying < self.slots as usize;
-        few && self.drain.is_none()
+    /// Returns the best requester for a seat, among those that are not served yet.
+    fn choose(&self, now: Time, vacancy: Vacancy, random: &mut Random) -> Option<PeerId> {
+        let is_candidate = |peer| {
+            vacancy.admits(self.offer_table.served(peer))
+                && self.streams.values().all(|stream| stream.peer != peer)
+        };
+        self.offer_table.choose_among(now, &self.me, &self.holds, is_candidate, random)
     }
 
     /// Returns true if slots would be idle with all leases running.
-    fn has_idle_slot(&self) -> bool {
+    pub(super) fn has_idle_slot(&self) -> bool {
         (self.jobs.len() as u64) < u64::from(self.slots)
     }
 
@@ -189,12 +202,10 @@ impl Claims {
 
     /// Opens a claim stream to the best requester that is not served yet.
     pub(super) fn claim(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        if !self.can_claim() {
-            return;
-        }
-        let attached = self.attached();
-        let chosen =
-            self.offer_table.choose(now, &self.me, &self.holds, &attached, &mut self.random);
+        let Some(vacancy) = self.vacancy() else { return };
+        let mut random = self.random.clone();
+        let chosen = self.choose(now, vacancy, &mut random);
+        self.random = random;
         let Some(peer) = chosen else { return };
         let id = StreamId(self.next_stream);
         self.next_stream += 1;

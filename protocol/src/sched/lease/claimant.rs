@@ -106,6 +106,11 @@ impl Claimant {
         u32::from(wanted).min(there).max(1)
     }
 
+    /// Returns the slots that it lends, busy or not. A worker that is busy for others lends one through its queue.
+    pub(super) fn slots(&self) -> u32 {
+        self.window.slots.max(self.window.prefetch.min(1))
+    }
+
     /// Returns true if a thunk fits below `bound`. A claimant without leases accepts any thunk that
     /// its machine can run, however small its window is, or the thunk would wait forever.
     pub(super) fn has_room(&self, cores: u32, bound: u32) -> bool {

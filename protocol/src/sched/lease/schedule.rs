@@ -267,7 +267,7 @@ impl Schedule {
     /// Returns true if a claimant [could run](Self::could_run) all that it could before, except in a session.
     pub(super) fn is_dependable(&self, now: Time, id: ClaimantId) -> bool {
         let claimant = self.table.claimant(id).filter(|it| it.cohort.is_none());
-        claimant.is_some_and(|it| it.window.slots > 0 && !self.is_resting(now, it))
+        claimant.is_some_and(|it| it.slots() > 0 && !self.is_resting(now, it))
     }
 
     /// Returns the number of queued runs that do not wait for their lost workers.

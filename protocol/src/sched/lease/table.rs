@@ -451,7 +451,7 @@ impl LeaseTable {
     /// Returns the slots of a claimant that a task may use, busy or not.
     pub(super) fn slots_for(&self, task: &Task, claimant: &Claimant) -> u32 {
         let session = task.session.filter(|_| claimant.peer.is_none());
-        claimant.window.slots.min(self.own.slots(session))
+        claimant.slots().min(self.own.slots(session))
     }
 
     /// Returns the slots of this machine that a task may use, busy or not.

@@ -203,8 +203,7 @@ fn differs(published: &Offer, wanted: &Offer) -> bool {
 pub struct OfferTable {
     offers: BTreeMap<PeerId, Listed>,
     backoffs: BTreeMap<PeerId, Backoff>,
-    /// Core time spent on each requester. A new one begins with the minimum of the others, so that
-    /// nobody can save up time.
+    /// Time spent on each requester, and not [forgiven](Self::forgive) yet.
     served: BTreeMap<PeerId, Span>,
     /// True if offers of work are valid without being repeated.
     pub(crate) keeps_offers: bool,
@@ -234,6 +233,12 @@ impl Listed {
         })
     }
 
+    /// Returns its place among the offers. One that was claimed in vain comes last, but not forever.
+    fn place(&self, now: Time) -> Time {
+        let is_recent = self.in_vain.is_some_and(|it| now < it.until + limits::CLAIM_RETRY_MAX);
+        if is_recent { self.next_try() } else { Time::ZERO }
+    }
+
     fn has_work(&self, now: Time, machine: &Capabilities) -> bool {
         self.expires > now && self.offer.ready.keys().any(|class| class.may_fit(machine))
     }
@@ -259,12 +264,6 @@ impl OfferTable {
         if !news || (known.is_none() && self.offers.len() >= limits::OFFERS_KEPT) {
             return false;
         }
-        let floor = self.offers.keys().filter_map(|peer| self.served.get(peer)).min();
-        let floor = floor.copied().unwrap_or_default();
-        let served = self.served.entry(peer).or_insert(floor);
-        if known.is_none() {
-            *served = floor.max(*served);
-        }
         let life = if self.keeps_offers && !offer.is_withdrawal() {
             Span::MAX
         } else {
@@ -289,7 +288,7 @@ impl OfferTable {
         }
     }
 
-    /// Returns the requester to serve next: among those that got the least core time, the one whose
+    /// Returns the requester to serve next: among those that got the least time, the one whose
     /// trees this machine has. Offers that were claimed in vain come last, in turns.
     pub fn choose(
         &self,
@@ -299,15 +298,27 @@ impl OfferTable {
         attached: &BTreeSet<PeerId>,
         random: &mut Random,
     ) -> Option<PeerId> {
+        self.choose_among(now, machine, holds, |peer| !attached.contains(&peer), random)
+    }
+
+    /// Like [`Self::choose`], among the requesters for which a condition holds.
+    pub(crate) fn choose_among(
+        &self,
+        now: Time,
+        machine: &Capabilities,
+        holds: &BTreeSet<ValueName>,
+        is_candidate: impl Fn(PeerId) -> bool,
+        random: &mut Random,
+    ) -> Option<PeerId> {
         let mut able: Vec<(&PeerId, &Listed, Span)> = Vec::new();
         for (peer, listed) in &self.offers {
             let backing_off = self.backoffs.get(peer).is_some_and(|left| left.until > now);
-            if !backing_off && !attached.contains(peer) && listed.has_work(now, machine) {
-                able.push((peer, listed, self.served.get(peer).copied().unwrap_or_default()));
+            if !backing_off && listed.has_work(now, machine) && is_candidate(*peer) {
+                able.push((peer, listed, self.served(*peer)));
             }
         }
-        let first_try = able.iter().map(|(_, listed, _)| listed.next_try()).min()?;
-        able.retain(|(_, listed, _)| listed.next_try() == first_try);
+        let first_try = able.iter().map(|(_, listed, _)| listed.place(now)).min()?;
+        able.retain(|(_, listed, _)| listed.place(now) == first_try);
         let least = able.iter().map(|(_, _, served)| *served).min()?;
         able.retain(|(_, _, served)| *served <= least + limits::FAIR_SHARE);
         let held = |offer: &Offer| match offer.trees.len() {
@@ -362,9 +373,22 @@ impl OfferTable {
         trees.map(|trees| trees.intersection(holds).copied().collect()).unwrap_or_default()
     }
 
-    /// Records core time spent on a requester.
+    /// Records time spent on a requester.
     pub fn serve(&mut self, peer: PeerId, core_time: Span) {
         *self.served.entry(peer).or_default() += core_time;
+    }
+
+    /// Returns the time spent on a requester that is not forgiven.
+    pub(crate) fn served(&self, peer: PeerId) -> Span {
+        self.served.get(&peer).copied().unwrap_or_default()
+    }
+
+    /// Deducts a time from that of every requester. None falls below zero, so that none can save up time.
+    pub(crate) fn forgive(&mut self, time: Span) {
+        self.served.retain(|_, served| {
+            *served = *served - time;
+            *served > Span::ZERO
+        });
     }
 
     /// Records that a requester refuses claims for this long.

@@ -30,6 +30,15 @@ fn a_final_failure_counts_when_a_second_machine_has_it() {
 }
 
 #[test]
+fn a_worker_that_is_busy_for_others_confirms_a_failure() {
+    let mut bench = Bench::new();
+    bench.send(Input::Members(2)).open(1, 1, 0).open(2, 0, 1).ready_final("a");
+    let (lease, _) = bench.one();
+    bench.pass(limits::CLAIM_SPREAD).receipt(1, lease, Err(FailureClass::Program));
+    assert_eq!((bench.ended(), bench.claimants()), (vec![], vec![stream(2)]));
+}
+
+#[test]
 fn a_failure_counts_without_a_second_machine() {
     for (members, wait) in [(1, Span::ZERO), (2, limits::CONFIRMATION_WAIT)] {
         let mut bench = Bench::new();

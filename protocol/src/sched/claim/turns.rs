@@ -1,0 +1,133 @@
+//! Turns: the order in which a worker serves its requesters.
+//!
+//! One number decides: a requester's *service*, the time that it has had here, over its weight. The least served
+//! requester gets the next free slot. It also gets the *seat*, the right to a claim, of one that is a [`TURN`] ahead.
+//! No running job is stopped for this.
+//!
+//! Service is time of the whole worker. Core time from many slots would take too long to make up after they shrink.
+//!
+//! When a job starts, its requester's service beyond [`HEAD_START`] is deducted from that of all. This is the virtual
+//! time of start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996), with a bounded credit for those that were
+//! absent. A small build therefore goes before a batch, and a second batch soon shares with the first.
+//!
+//! Non-goals: fairness across workers, each of which keeps its own books; and between the sessions of one requester.
+
+use super::Claims;
+use super::job::Stream;
+use crate::limits;
+use crate::peer::StreamId;
+use crate::time::{Span, Time};
+
+/// Service for which a new requester goes before those that have kept the worker busy.
+pub(super) const HEAD_START: Span = Span::from_s(30);
+
+/// Service by which a requester must be ahead of another to lose its seat to it. Each change costs a
+/// claim, and the inputs of the leases that go back.
+pub(super) const TURN: Span = Span::from_s(5);
+
+/// Time that a busy core counts for when a slot is free. A job may hold its core for hours, so a head start gives only
+/// three quarters of a large worker.
+const BUSY_CORE: Span = HEAD_START.saturating_mul(2);
+
+/// Seat for a further requester, as the most service that this may have had.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Vacancy(Span);
+
+impl Vacancy {
+    const FREE: Self = Self(Span::MAX);
+
+    pub(super) fn is_free(self) -> bool {
+        self == Self::FREE
+    }
+
+    pub(super) fn admits(self, service: Span) -> bool {
+        service <= self.0
+    }
+}
+
+impl Claims {
+    /// Adds the time of the running jobs to the service of their requesters. Only the start or the end of a job calls
+    /// this, so that heartbeats change no decision.
+    pub(super) fn charge(&mut self, now: Time) {
+        let passed = now - std::mem::replace(&mut self.charged_at, now);
+        for stream in self.streams.values().filter(|stream| stream.running_cores > 0) {
+            self.offer_table.serve(stream.peer, self.cost(stream, passed));
+        }
+    }
+
+    /// Records that a job of this stream is about to start.
+    pub(super) fn begin_turn(&mut self, now: Time, id: StreamId) {
+        self.charge(now);
+        let Some(stream) = self.streams.get(&id) else { return };
+        let excess = self.offer_table.served(stream.peer) - HEAD_START;
+        self.offer_table.forgive(excess);
+    }
+
+    /// Returns the service that the running jobs of a stream get in this time.
+    fn cost(&self, stream: &Stream, time: Span) -> Span {
+        let cores = self.slots.max(self.running_cores).max(1);
+        time.saturating_mul(stream.running_cores.into()) / (cores * self.weight(stream.peer)).into()
+    }
+
+    /// Returns the place of a requester in the queue for a free slot; the lowest is first.
+    pub(super) fn rank(&self, stream: &Stream) -> Span {
+        self.offer_table.served(stream.peer) + self.cost(stream, BUSY_CORE)
+    }
+
+    /// Returns the service that a requester will have had after another turn.
+    fn outlook(&self, stream: &Stream) -> Span {
+        self.offer_table.served(stream.peer) + self.cost(stream, TURN)
+    }
+
+    /// Returns the seat of a stream, if any requester can be a turn behind it.
+    fn seat_of(&self, stream: &Stream) -> Option<Vacancy> {
+        self.outlook(stream).checked_sub(TURN).map(Vacancy)
+    }
+
+    /// Returns the seat for a further claim. A worker has one for each slot, up to [`limits::CLAIM_STREAMS`].
+    pub(super) fn vacancy(&self) -> Option<Vacancy> {
+        let without_cores = self.streams.values().filter(|it| it.running_cores == 0).count();
+        if self.drain.is_some() || without_cores >= 2 * limits::CLAIM_STREAMS {
+            return None;
+        }
+        let is_idle = self.has_idle_slot();
+        let mut seats = Vec::from_iter(self.streams.values().map(|stream| {
+            if !stream.leases.is_empty() {
+                return if is_idle { Some(Vacancy::FREE) } else { self.seat_of(stream) };
+            }
+            // A worker leaves a crowd, or a claim that has got nothing, in its own time: see `follow_offers`.
+            let is_free =
+                if stream.crowd > 0 { stream.leaving.is_some() } else { stream.has_leased };
+            is_free.then_some(Vacancy::FREE)
+        }));
+        seats.sort_unstable();
+        let last = (self.slots as usize).min(limits::CLAIM_STREAMS).checked_sub(1)?;
+        seats.get(last).copied().unwrap_or(Some(Vacancy::FREE))
+    }
+
+    /// Suspends the most served requesters beyond [`limits::CLAIM_STREAMS`], and resumes those whose turn has come.
+    pub(super) fn rotate(&mut self) {
+        while let Some(stream) = self.next_change().and_then(|id| self.streams.get_mut(&id)) {
+            stream.is_suspended = !stream.is_suspended;
+            (stream.dry_since, stream.leaving) = (None, None);
+        }
+    }
+
+    /// Returns the next stream to suspend or to resume.
+    fn next_change(&self) -> Option<StreamId> {
+        let seated = || self.streams.iter().filter(|(_, it)| it.has_leased && it.is_active());
+        let (count, most) = (seated().count(), seated().max_by_key(|(_, it)| self.outlook(it)));
+        if let Some((id, stream)) = most.filter(|_| count > limits::CLAIM_STREAMS) {
+            let others_fill_the_slots =
+                self.jobs.len() - stream.leases.len() >= self.slots as usize;
+            if others_fill_the_slots {
+                return Some(*id);
+            }
+        }
+        let suspended = self.streams.iter().filter(|(_, it)| it.is_suspended);
+        let (id, least) = suspended.min_by_key(|(_, it)| self.outlook(it))?;
+        let seat = most.and_then(|(_, stream)| self.seat_of(stream));
+        let is_due = seat.is_some_and(|seat| seat.admits(self.outlook(least)));
+        (is_due || count < limits::CLAIM_STREAMS || self.has_idle_slot()).then_some(*id)
+    }
+}
