@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::job::Stage;
+use super::turns::Turns;
 use super::{Claims, Effect, JobKey};
 use crate::peer::StreamId;
 use crate::time::Time;
@@ -51,7 +52,11 @@ impl Claims {
     fn progress(&self, now: Time, id: StreamId, starved: &BTreeSet<JobKey>) -> Progress {
         let Some(stream) = self.streams.get(&id) else { return Progress::default() };
         Progress {
-            reserve: self.share(self.slots.saturating_sub(self.free), stream.peer, Some(stream)),
+            reserve: Turns::of(self).share(
+                self.slots.saturating_sub(self.free),
+                stream.peer,
+                Some(stream),
+            ),
             starved: starved.iter().filter(|job| job.stream == id).map(|job| job.lease).collect(),
             orphans: if stream.resumes { self.orphans.run_times(now) } else { Default::default() },
         }

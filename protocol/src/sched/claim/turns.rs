@@ -12,11 +12,19 @@
 //!
 //! Non-goals: fairness across workers, each of which keeps its own books; and between the sessions of one requester.
 
-use super::Claims;
-use super::job::Stream;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::job::{JobState, Stage, Stream};
+use super::{Claims, JobKey};
 use crate::limits;
-use crate::peer::StreamId;
+use crate::name::{ThunkName, ValueName};
+use crate::peer::{PeerId, StreamId};
+use crate::random::Random;
+use crate::sched::offer::OfferTable;
+use crate::thunk::Thunk;
 use crate::time::{Span, Time};
+use crate::wire::claim::Capabilities;
 
 /// Service for which a new requester goes before those that have kept the worker busy.
 pub(super) const HEAD_START: Span = Span::from_s(30);
@@ -45,22 +53,29 @@ impl Vacancy {
     }
 }
 
-impl Claims {
-    /// Adds the time of the running jobs to the service of their requesters. Only the start or the end of a job calls
-    /// this, so that heartbeats change no decision.
-    pub(super) fn charge(&mut self, now: Time) {
-        let passed = now - std::mem::replace(&mut self.charged_at, now);
-        for stream in self.streams.values().filter(|stream| stream.running_cores > 0) {
-            self.offer_table.serve(stream.peer, self.cost(stream, passed));
-        }
+/// The part of a worker's state from which follows whose turn it is.
+pub(super) struct Turns<'a> {
+    me: &'a Capabilities,
+    holds: &'a BTreeSet<ValueName>,
+    offer_table: &'a OfferTable,
+    weights: &'a BTreeMap<PeerId, u32>,
+    streams: &'a BTreeMap<StreamId, Stream>,
+    jobs: &'a BTreeMap<JobKey, JobState>,
+    slots: u32,
+    running_cores: u32,
+    is_draining: bool,
+}
+
+impl<'a> Turns<'a> {
+    pub(super) fn of(claims: &'a Claims) -> Self {
+        let Claims { me, holds, offer_table, weights, streams, jobs, .. } = claims;
+        let (slots, running_cores, is_draining) =
+            (claims.slots, claims.running_cores, claims.drain.is_some());
+        Self { me, holds, offer_table, weights, streams, jobs, slots, running_cores, is_draining }
     }
 
-    /// Records that a job of this stream is about to start.
-    pub(super) fn begin_turn(&mut self, now: Time, id: StreamId) {
-        self.charge(now);
-        let Some(stream) = self.streams.get(&id) else { return };
-        let excess = self.offer_table.served(stream.peer) - HEAD_START;
-        self.offer_table.forgive(excess);
+    fn weight(&self, requester: PeerId) -> u32 {
+        self.weights.get(&requester).map_or(1, |weight| (*weight).clamp(1, limits::CREDIT_WEIGHT))
     }
 
     /// Returns the service that the running jobs of a stream get in this time.
@@ -70,8 +85,31 @@ impl Claims {
     }
 
     /// Returns the place of a requester in the queue for a free slot; the lowest is first.
-    pub(super) fn rank(&self, stream: &Stream) -> Span {
+    fn rank(&self, stream: &Stream) -> Span {
         self.offer_table.served(stream.peer) + self.cost(stream, BUSY_CORE)
+    }
+
+    /// Returns the oldest queued job of the requester whose turn it is.
+    pub(super) fn next_queued(&self) -> Option<(JobKey, ThunkName, Arc<Thunk>)> {
+        let queued = self.jobs.iter().filter_map(|(job, state)| {
+            let Stage::Queued { thunk, .. } = &state.stage else { return None };
+            let stream = self.streams.get(&job.stream).filter(|it| !it.is_suspended)?;
+            Some(((self.rank(stream), state.order), (*job, state.name, thunk)))
+        });
+        let (_, (job, name, thunk)) = queued.min_by_key(|(rank, _)| *rank)?;
+        Some((job, name, thunk.clone()))
+    }
+
+    /// Returns the part of some slots that a requester gets among those with work.
+    pub(super) fn share(&self, slots: u32, peer: PeerId, stream: Option<&Stream>) -> u32 {
+        let leaving = stream.is_some_and(|stream| stream.leaving.is_some() || stream.is_suspended);
+        let full = self.jobs.len() >= limits::CLAIM_LEASES;
+        if slots == 0 || self.is_draining || leaving || full {
+            return 0;
+        }
+        let active = self.streams.values().filter(|other| other.is_active() && other.peer != peer);
+        let (own, others) = (self.weight(peer), active.map(|other| self.weight(other.peer)));
+        slots.saturating_mul(own).div_ceil(own + others.sum::<u32>()).max(1)
     }
 
     /// Returns the service that a requester will have had after another turn.
@@ -87,7 +125,7 @@ impl Claims {
     /// Returns the seat for a further claim. A worker has one for each slot, up to [`limits::CLAIM_STREAMS`].
     pub(super) fn vacancy(&self) -> Option<Vacancy> {
         let without_cores = self.streams.values().filter(|it| it.running_cores == 0).count();
-        if self.drain.is_some() || without_cores >= 2 * limits::CLAIM_STREAMS {
+        if self.is_draining || without_cores >= 2 * limits::CLAIM_STREAMS {
             return None;
         }
         let is_idle = self.has_idle_slot();
@@ -105,12 +143,18 @@ impl Claims {
         seats.get(last).copied().unwrap_or(Some(Vacancy::FREE))
     }
 
-    /// Suspends the most served requesters beyond [`limits::CLAIM_STREAMS`], and resumes those whose turn has come.
-    pub(super) fn rotate(&mut self) {
-        while let Some(stream) = self.next_change().and_then(|id| self.streams.get_mut(&id)) {
-            stream.is_suspended = !stream.is_suspended;
-            (stream.dry_since, stream.leaving) = (None, None);
-        }
+    /// Returns the best requester for a seat, among those that are not served yet.
+    pub(super) fn choose(
+        &self,
+        now: Time,
+        vacancy: Vacancy,
+        random: &mut Random,
+    ) -> Option<PeerId> {
+        let is_candidate = |peer| {
+            vacancy.admits(self.offer_table.served(peer))
+                && self.streams.values().all(|stream| stream.peer != peer)
+        };
+        self.offer_table.choose_among(now, self.me, self.holds, is_candidate, random)
     }
 
     /// Returns the next stream to suspend or to resume.
@@ -129,5 +173,40 @@ impl Claims {
         let seat = most.and_then(|(_, stream)| self.seat_of(stream));
         let is_due = seat.is_some_and(|seat| seat.admits(self.outlook(least)));
         (is_due || count < limits::CLAIM_STREAMS || self.has_idle_slot()).then_some(*id)
+    }
+
+    /// Returns true if slots would be idle with all leases running.
+    pub(super) fn has_idle_slot(&self) -> bool {
+        (self.jobs.len() as u64) < u64::from(self.slots)
+    }
+}
+
+impl Claims {
+    /// Adds the time of the running jobs to the service of their requesters. Only the start or the end of a job calls
+    /// this, so that heartbeats change no decision.
+    pub(super) fn charge(&mut self, now: Time) {
+        let passed = now - std::mem::replace(&mut self.charged_at, now);
+        for stream in self.streams.values().filter(|stream| stream.running_cores > 0) {
+            let cost = Turns::of(self).cost(stream, passed);
+            self.offer_table.serve(stream.peer, cost);
+        }
+    }
+
+    /// Records that a job of this stream is about to start.
+    pub(super) fn begin_turn(&mut self, now: Time, id: StreamId) {
+        self.charge(now);
+        let Some(stream) = self.streams.get(&id) else { return };
+        let excess = self.offer_table.served(stream.peer) - HEAD_START;
+        self.offer_table.forgive(excess);
+    }
+
+    /// Suspends the most served requesters beyond [`limits::CLAIM_STREAMS`], and resumes those whose turn has come.
+    pub(super) fn rotate(&mut self) {
+        while let Some(stream) =
+            Turns::of(self).next_change().and_then(|id| self.streams.get_mut(&id))
+        {
+            stream.is_suspended = !stream.is_suspended;
+            (stream.dry_since, stream.leaving) = (None, None);
+        }
     }
 }

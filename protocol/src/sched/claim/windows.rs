@@ -4,13 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::job::{JobState, Stage, Stream};
-use super::turns::Vacancy;
-use super::{Claims, Effect, JobKey};
+use super::turns::Turns;
+use super::{Claims, Effect};
 use crate::limits;
-use crate::name::ThunkName;
 use crate::peer::{PeerId, StreamId};
-use crate::random::Random;
-use crate::thunk::Thunk;
 use crate::time::{Span, Time};
 use crate::wire::claim::{FromWorker, Open, Window, progress_mark};
 
@@ -20,7 +17,7 @@ const IDLE_WORKERS_FIRST: Span = limits::OFFER_INTERVAL.saturating_mul(2);
 impl Claims {
     /// Starts fetched jobs while slots are free.
     pub(super) fn start_queued(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        while let Some((job, name, thunk)) = self.next_queued() {
+        while let Some((job, name, thunk)) = Turns::of(self).next_queued() {
             // A thunk that wants more cores than there are gets all of them, alone.
             let cores = u32::from(thunk.spec().limits.cpus).min(self.slots);
             if cores == 0 || self.running_cores + cores > self.slots {
@@ -63,21 +60,6 @@ impl Claims {
         self.jobs.values().filter(is_prepared).count()
     }
 
-    /// Returns the oldest queued job of the requester whose turn it is.
-    fn next_queued(&self) -> Option<(JobKey, ThunkName, Arc<Thunk>)> {
-        let queued = self.jobs.iter().filter_map(|(job, state)| {
-            let Stage::Queued { thunk, .. } = &state.stage else { return None };
-            let stream = self.streams.get(&job.stream).filter(|it| !it.is_suspended)?;
-            Some(((self.rank(stream), state.order), (*job, state.name, thunk)))
-        });
-        let (_, (job, name, thunk)) = queued.min_by_key(|(rank, _)| *rank)?;
-        Some((job, name, thunk.clone()))
-    }
-
-    pub(super) fn weight(&self, requester: PeerId) -> u32 {
-        self.weights.get(&requester).map_or(1, |weight| (*weight).clamp(1, limits::CREDIT_WEIGHT))
-    }
-
     /// Sends every requester its new window, if it has changed.
     pub(super) fn send_windows(&mut self, now: Time, effects: &mut Vec<Effect>) {
         let changed: Vec<(StreamId, Window)> = self
@@ -103,7 +85,7 @@ impl Claims {
     /// Returns a share of the free slots, and some prefetch, so that the next job is fetched when a slot becomes free.
     /// `None` stands for an additional requester.
     fn window(&self, peer: PeerId, stream: Option<&Stream>) -> Window {
-        let slots = self.share(self.free_slots(), peer, stream);
+        let slots = Turns::of(self).share(self.free_slots(), peer, stream);
         // A prefetched job would start on a core of the owner.
         let prefetch = if slots == 0 || self.free < self.slots { 0 } else { slots / 4 + 1 };
         // A requester without a core waits for the end of another's job. With a slot less, it prefers idle workers, and
@@ -126,18 +108,6 @@ impl Claims {
         }
     }
 
-    /// Returns the part of some slots that a requester gets among those with work.
-    pub(super) fn share(&self, slots: u32, peer: PeerId, stream: Option<&Stream>) -> u32 {
-        let leaving = stream.is_some_and(|stream| stream.leaving.is_some() || stream.is_suspended);
-        let full = self.jobs.len() >= limits::CLAIM_LEASES;
-        if slots == 0 || self.drain.is_some() || leaving || full {
-            return 0;
-        }
-        let active = self.streams.values().filter(|other| other.is_active() && other.peer != peer);
-        let (own, others) = (self.weight(peer), active.map(|other| self.weight(other.peer)));
-        slots.saturating_mul(own).div_ceil(own + others.sum::<u32>()).max(1)
-    }
-
     /// Keeps a stream without work open while its requester offers some or has a crowd, and no other offer is worth a try.
     /// Offers also name work that this machine cannot get yet, such as runs that wait for their workers.
     pub(super) fn follow_offers(&mut self, now: Time) {
@@ -147,7 +117,7 @@ impl Claims {
             return;
         }
         let (attached, has_slots) = (self.attached(), self.free_slots() > 0);
-        let is_idle = self.has_idle_slot();
+        let is_idle = Turns::of(self).has_idle_slot();
         for stream in self.streams.values_mut() {
             let offered = self.offer_table.offered_until(now, &self.me, stream.peer);
             let until = if is_idle { offered.max(stream.stays_until()) } else { offered };
@@ -160,13 +130,13 @@ impl Claims {
 
     /// Schedules the search for another requester, if there is a seat for one.
     pub(super) fn plan_claim(&mut self, now: Time) {
-        let idle = self.has_idle_slot();
+        let idle = Turns::of(self).has_idle_slot();
         let soon = if idle { now + self.claim_spread } else { now + limits::CLAIM_SHARE };
         let planned = self.next_claim.is_some_and(|claim| now < claim && claim <= soon);
         if planned {
             return;
         }
-        let Some(vacancy) = self.vacancy() else { return };
+        let Some(vacancy) = Turns::of(self).vacancy() else { return };
         let share = self.last_claim.map_or(now, |last| last + limits::CLAIM_SHARE);
         let wait = if vacancy.is_free() { Span::ZERO } else { IDLE_WORKERS_FIRST };
         let at = if idle { now } else { share.max(now + wait) };
@@ -176,24 +146,10 @@ impl Claims {
         if self.simulation.is_none() {
             self.random = random;
         }
-        self.next_claim = match self.choose(now, vacancy, &mut self.random.clone()) {
+        self.next_claim = match Turns::of(self).choose(now, vacancy, &mut self.random.clone()) {
             Some(_) => Some(spread),
             None => self.offer_table.next_chance(now),
         };
-    }
-
-    /// Returns the best requester for a seat, among those that are not served yet.
-    fn choose(&self, now: Time, vacancy: Vacancy, random: &mut Random) -> Option<PeerId> {
-        let is_candidate = |peer| {
-            vacancy.admits(self.offer_table.served(peer))
-                && self.streams.values().all(|stream| stream.peer != peer)
-        };
-        self.offer_table.choose_among(now, &self.me, &self.holds, is_candidate, random)
-    }
-
-    /// Returns true if slots would be idle with all leases running.
-    pub(super) fn has_idle_slot(&self) -> bool {
-        (self.jobs.len() as u64) < u64::from(self.slots)
     }
 
     fn attached(&self) -> BTreeSet<PeerId> {
@@ -202,9 +158,9 @@ impl Claims {
 
     /// Opens a claim stream to the best requester that is not served yet.
     pub(super) fn claim(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        let Some(vacancy) = self.vacancy() else { return };
+        let Some(vacancy) = Turns::of(self).vacancy() else { return };
         let mut random = self.random.clone();
-        let chosen = self.choose(now, vacancy, &mut random);
+        let chosen = Turns::of(self).choose(now, vacancy, &mut random);
         self.random = random;
         let Some(peer) = chosen else { return };
         let id = StreamId(self.next_stream);
