@@ -10,14 +10,17 @@ use crate::scheduling::leasing::{self, Cluster};
 
 /// A node of another version. It answers each request in its own format, and exits on `SIGTERM`.
 const OTHER: &str = r"
-import fcntl, os, signal, socket, struct, sys
+import fcntl, os, signal, socket, struct, sys, threading
 home = sys.argv[1]
 lock = open(home + '/node.lock', 'w')
 fcntl.flock(lock, fcntl.LOCK_EX)
 s = socket.socket(socket.AF_UNIX)
 s.bind(home + '/node.sock')
 s.listen()
-signal.signal(signal.SIGTERM, lambda *_: (os.unlink(home + '/node.sock'), os._exit(42)))
+# Python would not run a handler for a signal that arrives just before accept(2).
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+end = lambda: (signal.sigwait([signal.SIGTERM]), os.unlink(home + '/node.sock'), os._exit(42))
+threading.Thread(target=end).start()
 print('mesh: listening', file=sys.stderr, flush=True)
 while True:
     c, _ = s.accept()
