@@ -24,11 +24,11 @@ if TYPE_CHECKING:
 #: Variable with which a thunk asks for the log. The engine replaces its value by a descriptor.
 LOG = "MESH_LOOKUPS"
 
-#: Variable with the names of the user's modules whose values have all travelled.
-COMPLETE = "MESH_COMPLETE_MODULES"
-
 #: Kinds of its records: a missing path, one that the call may create, an opened directory, and an unknown lookup.
 MISSING, NEW, DIRECTORY, UNKNOWN = "?+*!"
+
+#: Variable with the names of the user's modules whose values have all travelled.
+COMPLETE = "MESH_COMPLETE_MODULES"
 
 #: Audit events that change an existing path, with the position of their `dir_fd` argument.
 CHANGES = {"os.remove": 1, "os.rmdir": 1, "shutil.rmtree": 1, "os.rename": 2, "os.chmod": 2, "os.utime": 3}
@@ -266,7 +266,7 @@ class Accesses:
             self.patterns.setdefault((directory, pattern))
 
     def _create(self, path: str) -> None:
-        """Notes the directory of a new path, if the sandbox cannot create anything in it."""
+        """Notes the directory of a new path, if the sandbox lacks it or cannot create anything in it."""
         directory = os.path.dirname(path)
         if path.startswith(BELOW_WRITABLE):
             if self._is_missing(directory):

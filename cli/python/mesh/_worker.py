@@ -447,10 +447,9 @@ def main() -> None:
         seeds_shared = False
         for item in items:
             outcome = run(item, seeds_shared)
-            if outcome[3] and not is_unique and not (is_declared and outcome[3] == "unknown"):
-                return results + [AGAIN] * (len(items) - len(results))
+            has_chance = outcome[3] and not (is_declared and outcome[3] == "unknown")
             # The name of a temporary file may differ between workers, which must agree on other runs.
-            if not is_unique and any(effect[0] == "gone" for effect in outcome[2]):
+            if not is_unique and (has_chance or any(effect[0] == "gone" for effect in outcome[2])):
                 return results + [AGAIN] * (len(items) - len(results))
             if outcome[3] == "shared" and not seeds_shared:
                 # Only now, because a call may also copy a generator, and rely on its seed.

@@ -14,7 +14,7 @@ use super::naming::NamedFile;
 use super::{Call, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, argument_at, jump, memory, statement};
 use crate::calls::{self, CallKind, Description, Flags, Naming, Unless};
 
-/// What a call has found, with the absolute path.
+/// Result of a lookup, with the absolute path.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Lookup {

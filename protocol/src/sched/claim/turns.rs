@@ -6,7 +6,7 @@
 //!
 //! Service is time of the whole worker. Core time from many slots would take too long to make up after they shrink.
 //!
-//! When a job starts, its requester's service beyond [`HEAD_START`] is deducted from that of all. This is the virtual
+//! The start of a job deducts its requester's service beyond [`HEAD_START`] from that of all. This is the virtual
 //! time of start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996), with a bounded credit for those that were
 //! absent. A small build therefore goes before a batch, and a second batch soon shares with the first.
 //!
