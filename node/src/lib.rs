@@ -40,6 +40,7 @@ pub mod node;
 mod outcome;
 pub mod owner;
 pub mod records;
+mod speed;
 mod steadiness;
 mod store_renewal;
 pub mod submissions;

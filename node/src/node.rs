@@ -268,6 +268,8 @@ impl Node {
         if options.min_isolation == Isolation::Mapped {
             crate::leasing::early_mapping::sweep(home, own, &store, &records)?;
         }
+        let speed = crate::speed::measure();
+        let machine = Capabilities::new(platform, slots, options.memory_bytes / (1024 * 1024));
         let parts = LeasingParts {
             store: store.clone(),
             engine: Arc::<Engines>::clone(&engines),
@@ -279,7 +281,7 @@ impl Node {
             capabilities: Capabilities {
                 isolation: profile.isolation,
                 devices: DeviceCounts::of(&profile.devices),
-                ..Capabilities::new(platform, slots, options.memory_bytes / (1024 * 1024))
+                ..speed.map_or(machine, |speed| machine.with_speed(speed))
             },
             slots: if can_isolate { slots } else { 0 },
             policy: lease::LeasePolicy {
@@ -298,6 +300,7 @@ impl Node {
             testimony,
         };
         let leasing = Leasing::start_with(parts, Some(oversight));
+        tokio::spawn(crate::speed::follow(speed, leasing.speed_setter()));
         let owner = SharingController::start(
             settings,
             options.owner,

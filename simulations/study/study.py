@@ -12,7 +12,7 @@ import pages
 import pandas
 from intervals import Change, Interval
 from mesh import sim
-from workloads import BUILD, FUNCTIONS, HERE, WORKERS, WORKLOADS, Settings, makespans, runs
+from workloads import BUILD, FUNCTIONS, HERE, SEEDS, WORKERS, WORKLOADS, Settings, makespans, runs
 
 DOCS = HERE.parents[1] / "docs/simulator"
 POLICY = "policy.name"
@@ -56,6 +56,27 @@ def schedulers() -> str:
 def placement() -> str:
     """Compares the placement policies of real nodes with their default."""
     return comparison("`critical-path`", PLACEMENTS, ((it, it, {}) for it in WORKLOADS))
+
+
+MIXED = HERE.parent / "scenarios/mixed.toml"
+SHARINGS: dict[str, Settings] = {"node": {}, "central queue": ideal("fifo", ahead=1), "`b-level`": SCHEDULERS["`b-level`"]}
+
+
+@functools.cache
+def slowdowns(way: str) -> pandas.Series[float]:
+    """Returns the mean slowdown of the users of each workload, by workload and seed."""
+    result = sim.run(MIXED, dict(SHARINGS[way]), seeds=SEEDS).users
+    return result.groupby(["workload", "seed"])["slowdown_mean"].mean()
+
+
+def slowdown(way: str, workload: str) -> str:
+    return Interval.of(slowdowns(way).xs(workload)).text()
+
+
+def users() -> str:
+    """Shows what each kind of user loses beside the others."""
+    rows = ([it, *(slowdown(way, it) for way in SHARINGS)] for it in ("edits", "full builds", "batch"))
+    return pages.table(["slowdown of", *SHARINGS], rows)
 
 
 def slow(share: float) -> Settings:
@@ -208,6 +229,8 @@ def conclusions() -> str:
         "on functions, only because nodes pass the toolchain on. "
         f"Undecided: {listed({name: it for name, it in central.items() if name not in differing})}.",
         f"Against claims that take no time, gossip loses on {listed(losses(gossip))}.",
+        f"Beside a batch, an edit has a slowdown of {slowdown('node', 'edits')} on nodes, and of "
+        f"{slowdown('central queue', 'edits')} in a central queue.",
         f"The default is slower than the best other placement of real nodes in these cases: {listed(behind)}.",
         f"It is slower than `b-level` with all run times known on {listed(ideals)}.",
         f"Without second copies, the time of the bag changes by {stragglers['bag']} if one run in a hundred is slow, "
@@ -222,7 +245,7 @@ def conclusions() -> str:
     return "\n".join(f"- {it}" for it in lines)
 
 
-SECTIONS = (schedulers, messages, placement, speculation, replication, ffmpeg, copies, conclusions)
+SECTIONS = (schedulers, messages, users, placement, speculation, replication, ffmpeg, copies, conclusions)
 
 if __name__ == "__main__":
     for section in SECTIONS:

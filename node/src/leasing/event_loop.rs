@@ -260,6 +260,7 @@ impl LeasingLoop {
                 self.slots = slots;
                 self.member.resize(slots, memory_mib);
             }
+            LeasingMessage::Speed(permille) => self.member.set_speed(permille),
             LeasingMessage::IdleGuests(has_idle_guests) => self.set_idle_guests(has_idle_guests),
             LeasingMessage::SharedSlots(slots) => self.shared_slots = slots,
             LeasingMessage::Guests(treatment) => self.treat_guests(treatment),

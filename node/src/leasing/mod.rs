@@ -241,6 +241,8 @@ pub(crate) enum LeasingMessage {
     Slots(u32),
     /// The number of slots, and the memory in MiB.
     Resize(u32, u64),
+    /// The speed of a core, in thousandths of the reference.
+    Speed(u32),
     IdleGuests(bool),
     SharedSlots(u32),
     Guests(Treatment),
@@ -354,6 +356,14 @@ impl Leasing {
     /// Like [`Leasing::set_slots`], and changes the capabilities of this machine too.
     pub(crate) async fn resize(&self, slots: u32, memory_mib: u64) {
         self.send(LeasingMessage::Resize(slots, memory_mib)).await;
+    }
+
+    /// Returns a function that sets the speed of this machine, and returns false once the task has ended. It does not
+    /// keep the task alive.
+    pub(crate) fn speed_setter(&self) -> impl Fn(u32) -> bool + use<> {
+        let inbox = self.inbox.downgrade();
+        // If the inbox is full, the next measurement serves as well.
+        move |speed| inbox.upgrade().map(|it| it.try_send(LeasingMessage::Speed(speed))).is_some()
     }
 
     /// Changes [`Workstation::has_idle_guests`].

@@ -56,11 +56,6 @@ pub const LEASE_COPY_PATIENCE: u64 = 4;
 /// Number of thunks for which a requester remembers the peers where they failed.
 pub const LEASE_AVOIDED: usize = 4096;
 
-/// Waiting time in a worker's queue, past or predicted, after which a lease may be moved to an idle
-/// slot. This is about the maximum cost of a move to a machine without any of the inputs, so
-/// waiting that long before paying it costs at most twice the optimum.
-pub const LEASE_STALE: Span = Span::from_ms(120);
-
 /// Time after which a lease that has not started is late, whatever its kind: its inputs do not
 /// arrive.
 pub const START_TIMEOUT: Span = Span::from_s(30);
@@ -139,12 +134,6 @@ pub const STEPS_KEPT: usize = 128 * 1024;
 
 /// Maximum size of the saved history of run times, in bytes.
 pub const HISTORY_BYTES: u64 = 64 * STEPS_KEPT as u64;
-
-/// Part of a batch's run time that its second copies may waste, as a divisor: 4 %.
-pub const COPY_BUDGET_DIVISOR: u64 = 25;
-
-/// Run time that the second copies of a batch may waste however small the batch is.
-pub const COPY_BUDGET_MIN: Span = Span::from_s(20);
 
 /// Time after which a run is late if nothing like it has ended, although its machine reports no lack of progress.
 pub const HEALTHY_RUN_TIME: Span = Span::from_s(15 * 60);

@@ -1,4 +1,4 @@
-//! Released names of items that have been renamed. Our own code does not use them.
+//! Released names of items that have been renamed, or no longer have an effect. Our own code does not use them.
 
 pub use super::{
     CONVICTIONS_KEPT as VERDICTS_KEPT, CONVICTIONS_PER_JUDGE as VERDICTS_PER_JUDGE,
@@ -9,3 +9,13 @@ pub use super::{
     FORWARDING_RANGES as RELAY_RANGES, FORWARDING_RECEIVERS as RELAY_RECEIVERS,
     FORWARDING_SETTLED as RELAY_SETTLED,
 };
+use crate::time::Span;
+
+/// Waiting time in a worker's queue after which release 0.3.0 moved a lease to an idle slot.
+pub const LEASE_STALE: Span = Span::from_ms(120);
+
+/// Part of a batch's run time that second copies could waste in release 0.3.0, as a divisor.
+pub const COPY_BUDGET_DIVISOR: u64 = 25;
+
+/// Run time that they could waste however small the batch was.
+pub const COPY_BUDGET_MIN: Span = Span::from_s(20);

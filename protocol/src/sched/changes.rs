@@ -29,14 +29,6 @@ impl<K: Ord> Changes<K> {
         keys.into_iter().for_each(|key| self.insert(key));
     }
 
-    /// Inserts some keys, or all if there is no list.
-    pub(crate) fn merge(&mut self, keys: Option<impl IntoIterator<Item = K>>) {
-        match keys {
-            Some(keys) => self.extend(keys),
-            None => *self = Self::ALL,
-        }
-    }
-
     /// Removes the keys and returns them in order, each once; `None` if any key may have changed.
     pub(crate) fn take(&mut self) -> Option<Vec<K>> {
         let mut keys = std::mem::take(self).0?;

@@ -10,6 +10,9 @@
 //! less certain of the two terms therefore explains more of a surprise. A step that has never run has the
 //! distribution of its [kind](Kind).
 //!
+//! A machine also *claims* a speed, from a short benchmark. That is known before the first run, and has less noise than
+//! many runs of unequal steps, so it counts until the runs contradict it.
+//!
 //! Goals: estimates survive edits of the inputs and restarts of the node; memory is bounded. Non-goal: exact times.
 //! Every decision that uses an estimate has to end well if it is wrong.
 
@@ -24,9 +27,16 @@ use crate::peer::PeerId;
 use crate::sched::estimate::Kind;
 use crate::thunk::Thunk;
 use crate::time::Span;
+use crate::wire::claim::UNMEASURED;
 
 /// Variance of the speed of a machine that has run nothing: two of three are within a factor of two.
 const UNKNOWN_SPEED: f32 = 0.5;
+
+/// Variance of a claimed speed: a benchmark differs from real work by about a tenth.
+const CLAIMED_SPEED: f32 = 0.01;
+
+/// Number of standard deviations by which the runs of a machine must differ from its claim.
+const CONTRADICTION: f32 = 2.0;
 
 /// Variance that a machine gains with each run, so that its estimate follows a change.
 const SPEED_DRIFT: f32 = 0.002;
@@ -81,11 +91,6 @@ impl Step {
         let key = Kind::typed_output(thunk).map_or(call, |path| program.with(path.as_str()));
         Self { kind, key, call }
     }
-
-    /// Returns the key under which a history remembers the step.
-    pub(crate) fn key(self) -> Kind {
-        self.key
-    }
 }
 
 /// Normal distribution of a logarithm.
@@ -125,6 +130,23 @@ impl Default for Speed {
 impl Speed {
     /// Values that [`Speed::permille`] returns.
     pub const PERMILLE: RangeInclusive<u32> = 10..=100_000;
+
+    /// Returns the speed in a machine's [capabilities](crate::wire::claim::Capabilities::with_speed), if it is measured.
+    pub(crate) fn claimed(permille: u32) -> Option<Self> {
+        let bounded = permille.clamp(*Self::PERMILLE.start(), *Self::PERMILLE.end());
+        let mean = libm::logf(bounded as f32 / 1000.0);
+        (permille != UNMEASURED).then_some(Self(Belief { mean, variance: CLAIMED_SPEED }))
+    }
+
+    /// Returns a speed that is about this much higher.
+    pub(crate) fn raised(self, percent: i32) -> Self {
+        Self(Belief { mean: self.0.mean + percent as f32 / 100.0, ..self.0 })
+    }
+
+    /// Returns this speed, at most with the most likely value of the other one.
+    pub(crate) fn min(self, other: Self) -> Self {
+        Self(Belief { mean: self.0.mean.min(other.0.mean), ..self.0 })
+    }
 
     /// Returns the most likely speed, in thousandths.
     pub fn permille(self) -> u64 {
@@ -174,14 +196,21 @@ pub struct Work {
 }
 
 impl Work {
+    /// Returns the work of a step of an unknown kind.
+    pub(crate) fn guess(time: Span) -> Self {
+        let belief = Belief { mean: logarithm(time), variance: UNKNOWN_KIND.0 };
+        Self { belief, is_exact: false }
+    }
+
+    /// Returns the work of a run that has ended.
+    pub(crate) fn measured(took: Span, speed: Speed) -> Self {
+        let belief = Belief { mean: logarithm(took) + speed.0.mean, variance: speed.0.variance };
+        Self { belief, is_exact: true }
+    }
+
     /// Returns the median run time on a machine.
     pub fn time_at(self, speed: Speed) -> Span {
         span_of(self.belief.mean - speed.0.mean)
-    }
-
-    /// Returns the one with the shorter median run time.
-    pub(crate) fn min(self, other: Self) -> Self {
-        if other.belief.mean < self.belief.mean { other } else { self }
     }
 
     /// Returns the run time on a machine that is exceeded once in forty runs.
@@ -253,6 +282,9 @@ pub struct History {
     /// Distribution of the work of each kind, and the number of runs that it stands for.
     kinds: Recent<Kind, (Belief, u32), { limits::KINDS_KEPT }>,
     machines: Recent<Option<PeerId>, Belief, { limits::SCORES_KEPT }>,
+    /// Each claim repeats its speed, so these are not saved.
+    #[serde(skip)]
+    claims: Recent<Option<PeerId>, Speed, { limits::SCORES_KEPT }>,
 }
 
 impl Message for History {
@@ -273,14 +305,31 @@ impl History {
         self.runs
     }
 
-    /// Returns the speed of a machine.
+    /// Returns the speed of a machine: mostly the one that it claims, unless its runs contradict that.
     pub fn speed(&self, machine: Option<PeerId>) -> Speed {
-        self.machines.get(&machine).map(Speed).unwrap_or_default()
+        let observed = self.observed(machine);
+        let Some(Speed(claim)) = self.claims.get(&machine) else { return observed };
+        let (surprise, total) =
+            (observed.0.mean - claim.mean, claim.variance + observed.0.variance);
+        let is_credible = surprise.abs() <= CONTRADICTION * libm::sqrtf(total);
+        if is_credible { Speed(claim.updated(surprise, total)) } else { observed }
     }
 
-    /// Returns the speeds of all known machines.
-    pub(crate) fn speeds(&self) -> impl Iterator<Item = Speed> {
-        self.machines.0.values().map(|(_, speed)| Speed(*speed))
+    /// Returns the speed of a machine as its runs show it. A claim is only where the estimate starts.
+    pub(crate) fn observed(&self, machine: Option<PeerId>) -> Speed {
+        let start = || {
+            let mean = self.claims.get(&machine).map_or(0.0, |claim| claim.0.mean);
+            Belief { mean, variance: UNKNOWN_SPEED }
+        };
+        Speed(self.machines.get(&machine).unwrap_or_else(start))
+    }
+
+    /// Records the speed that a machine claims, if it claims any.
+    pub(crate) fn hear(&mut self, machine: Option<PeerId>, claim: Option<Speed>) {
+        match claim {
+            Some(claim) => self.claims.insert(machine, claim, self.runs),
+            None => drop(self.claims.0.remove(&machine)),
+        }
     }
 
     /// Returns the fastest other machine; among equals, the one that has worked last.
@@ -310,13 +359,16 @@ impl History {
         self.runs += 1;
         let observed = logarithm(took);
         let noise = noise_of(observed);
-        let mut speed = self.speed(machine).0;
+        let (believed, mut learnt) = (self.speed(machine), self.observed(machine));
+        let (is_claimed, mut speed) = (believed != learnt, believed.0);
         let exact = self.remembered(step).filter(|it| it.is_exact);
         let work = match exact.or_else(|| self.typical(step)) {
             Some(work) => {
                 let surprise = observed - (work.belief.mean - speed.mean);
                 let total = work.belief.variance + speed.variance + noise;
-                speed = Speed(speed).after(work, observed).0;
+                learnt = learnt.after(work, observed);
+                // Works are measured by the claims, so that the two scales of speeds do not drift apart.
+                speed = if is_claimed { speed } else { learnt.0 };
                 work.belief.updated(surprise, total)
             }
             None => {
@@ -324,7 +376,7 @@ impl History {
                 Belief { mean, variance: speed.variance }.widened(noise)
             }
         };
-        self.machines.insert(machine, speed, self.runs);
+        self.machines.insert(machine, learnt.0, self.runs);
         self.steps.insert(step.key, (work, step.call), self.runs);
         self.record_kind(step.kind, (observed + speed.mean).clamp(-MAGNITUDE_MAX, MAGNITUDE_MAX));
         debug_assert!(work.is_valid() && speed.is_valid());
@@ -333,7 +385,7 @@ impl History {
     /// Records that another copy has ended first, while this one had lasted for `ran`. Otherwise, the machines whose runs
     /// are always overtaken would never prove slow. The work of the step is left to the copy that has measured it.
     pub fn record_unfinished(&mut self, step: Step, machine: Option<PeerId>, ran: Span) {
-        let speed = self.speed(machine);
+        let speed = self.observed(machine);
         if let Some(work) = self.work(step).filter(|work| work.time_at(speed) < ran) {
             self.runs += 1;
             let observed = logarithm(work.after(ran, speed).time_at(speed));

@@ -36,6 +36,7 @@ pub mod placement;
 pub mod policy_name;
 pub mod reputation;
 pub mod sharing;
+mod simulation;
 pub mod speculation;
 
 #[doc(hidden)]

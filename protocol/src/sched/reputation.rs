@@ -49,11 +49,6 @@ pub struct Fault {
 }
 
 impl PeerReputation {
-    /// Returns the end of its last backoff.
-    pub(crate) fn backoff_until(&self) -> Time {
-        self.backoff_until
-    }
-
     /// Returns the fault of the peer, unless it has succeeded since.
     pub fn fault(&self, now: Time) -> Option<Fault> {
         self.is_faulty.then(|| Fault { steps: self.faults, rest: self.backoff_until - now })
@@ -191,6 +186,11 @@ impl Reputations {
     pub fn ban(&mut self, now: Time, peer: PeerId) {
         self.record_failure(now, Some(peer));
         self.entry(now, Some(peer)).backoff_until = Time::MAX;
+    }
+
+    /// Counts a peer among those that have changed.
+    pub(crate) fn mark_changed(&mut self, peer: Option<PeerId>) {
+        self.changes.insert(peer);
     }
 
     /// Returns the peers whose records have changed since the last call; `None` if any may have.

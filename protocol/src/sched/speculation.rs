@@ -133,7 +133,7 @@ impl Speculation for NoSpeculation {
 }
 
 /// A run is late when it takes longer than the mean plus four mean deviations, and longer than one
-/// and a half times the mean (the estimate of TCP's retransmission timer, RFC 6298). The most
+/// and a quarter times the mean (the estimate of TCP's retransmission timer, RFC 6298). The most
 /// overdue run first. A run of a kind of which few have ended is late after
 /// [`limits::UNSEEN_RUN_TIME`] at the earliest, so that a worker that never answers does not delay a
 /// build forever. It may just be long, so its copy runs only as long as the budget allows.
@@ -148,7 +148,7 @@ impl Stragglers {
             return mean.saturating_mul(4).max(limits::UNSEEN_RUN_TIME);
         }
         let usual = mean + deviation.saturating_mul(4);
-        usual.max(mean.saturating_mul(3) / 2).max(limits::LATE_RUN_TIME_MIN)
+        usual.max(mean + mean / 4).max(limits::LATE_RUN_TIME_MIN)
     }
 }
 
@@ -274,13 +274,19 @@ mod tests {
             after(kind(1, limits::UNSEEN_RUN_TIME, MICROSECOND)),
             limits::UNSEEN_RUN_TIME.saturating_mul(4)
         );
-        assert_eq!(after(kind(5, Span::from_s(10), Span::ZERO)), Span::from_s(15));
+        assert_eq!(after(kind(5, Span::from_s(10), Span::ZERO)), Span::from_ms(12_500));
         assert_eq!(after(kind(5, Span::from_s(10), Span::from_s(5))), Span::from_s(30));
         assert_eq!(after(kind(5, Span::from_us(10), MICROSECOND)), SECOND);
         let all = Overview::default();
         let steady = kind(5, Span::from_s(10), Span::ZERO);
-        assert_eq!(Stragglers.urgency(&run(Span::from_s(15) - MICROSECOND, steady), &all), None);
-        assert_eq!(Stragglers.urgency(&run(Span::from_s(17), steady), &all), Some(Span::from_s(2)));
+        assert_eq!(
+            Stragglers.urgency(&run(Span::from_ms(12_500) - MICROSECOND, steady), &all),
+            None
+        );
+        assert_eq!(
+            Stragglers.urgency(&run(Span::from_s(17), steady), &all),
+            Some(Span::from_ms(4_500))
+        );
         assert_eq!(NoSpeculation.urgency(&run(Span::from_s(17), steady), &all), None);
     }
 

@@ -128,6 +128,9 @@ pub struct Open {
     pub holds: BTreeSet<ValueName>,
 }
 
+/// See [`Capabilities::speed_permille`].
+pub(crate) const UNMEASURED: u32 = 1000;
+
 /// Hardware of a machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Capabilities {
@@ -137,7 +140,8 @@ pub struct Capabilities {
     pub cores: u32,
     /// Memory available to thunks, in MiB.
     pub memory_mib: u64,
-    /// Speed of one core, in thousandths of a reference machine, as the worker reports it.
+    /// Speed of one core, in thousandths of a reference machine, as the worker reports it. Exactly 1000 stands for a
+    /// speed that is not measured, as in all releases up to 0.3.0.
     pub speed_permille: u32,
     /// Isolation of its jobs.
     pub isolation: Isolation,
@@ -149,7 +153,12 @@ impl Capabilities {
     /// Returns those of a reference machine with sandboxes and without devices.
     pub const fn new(platform: Platform, cores: u32, memory_mib: u64) -> Self {
         let (isolation, devices) = (Isolation::Sandbox, DeviceCounts::NONE);
-        Self { platform, cores, memory_mib, speed_permille: 1000, isolation, devices }
+        Self { platform, cores, memory_mib, speed_permille: UNMEASURED, isolation, devices }
+    }
+
+    /// Sets a measured speed, in thousandths of the reference machine.
+    pub fn with_speed(self, permille: u32) -> Self {
+        Self { speed_permille: permille.max(1) + u32::from(permille == UNMEASURED), ..self }
     }
 }
 

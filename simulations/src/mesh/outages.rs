@@ -12,6 +12,9 @@ use crate::kernel::{Purpose, RandomStream};
 use crate::platform::{Availability, HostId, OutageKind};
 use crate::simulation::Setup;
 
+/// Standard deviation of the logarithm by which the benchmark of a node misses its speed on the tasks.
+const BENCHMARK_ERROR: f64 = 0.1;
+
 impl MeshWorld<'_> {
     pub(super) fn start_outages(&mut self) {
         let Setup { platform, seed, .. } = self.setup;
@@ -44,13 +47,13 @@ impl MeshSim<'_> {
             return;
         }
         let group = self.world.hosts.group(self.world.setup.platform, host);
-        let me = Capabilities {
-            speed_permille: (self.world.hosts.speed(host) * 1000.0) as u32,
-            ..Capabilities::new(PLATFORM, group.cores, group.memory / MIB)
-        };
         let policies = (self.policies, self.world.is_home[host.index()]);
-        let seed =
-            RandomStream::new(self.world.setup.seed, Purpose::Policy, u64::from(host.0)).next_u64();
+        let mut random =
+            RandomStream::new(self.world.setup.seed, Purpose::Policy, u64::from(host.0));
+        let seed = random.next_u64();
+        let measured = self.world.hosts.speed(host) * libm::exp(BENCHMARK_ERROR * random.normal());
+        let me = Capabilities::new(PLATFORM, group.cores, group.memory / MIB)
+            .with_speed((measured * 1000.0) as u32);
         let has_volunteers = self.membership.audience.is_some();
         let member = SimMember::new(
             self.world.time(),

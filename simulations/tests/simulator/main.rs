@@ -21,6 +21,7 @@ mod metrics;
 mod mixes;
 mod node;
 mod overlay;
+mod placement;
 mod policies;
 mod scenarios;
 mod simgrid;

@@ -258,9 +258,10 @@ impl Volunteers {
         self.saved.peers.get(&peer).is_some_and(|it| it.is_disputed || it.is_liar)
     }
 
-    /// Returns the number of a volunteer's confirmed results; `None` if it has never returned a result.
-    pub(crate) fn agreed(&self, peer: PeerId) -> Option<u32> {
-        self.saved.peers.get(&peer).map(|it| it.agreed)
+    /// Returns the number of confirmed results that a volunteer lacks; `None` if it is proven.
+    pub(crate) fn lacks(&self, (peer, cohort): (PeerId, Cohort)) -> Option<u32> {
+        let agreed = self.saved.peers.get(&peer).map_or(0, |it| it.agreed);
+        (!self.is_proven(peer)).then(|| self.probation(cohort).saturating_sub(agreed))
     }
 
     /// Returns the number of cores that a volunteer's leases may have. A new one gets only as many thunks as it needs

@@ -36,8 +36,8 @@ use crate::name::{ThunkName, ValueName};
 use crate::peer::{PeerId, StreamId};
 use crate::random::Random;
 use crate::sched::force::{Failure, FailureClass};
-use crate::sched::member::Simulation;
 use crate::sched::offer::OfferTable;
+use crate::sched::simulation::Simulation;
 use crate::thunk::Thunk;
 use crate::time::{Span, Time};
 use crate::wire::claim::{

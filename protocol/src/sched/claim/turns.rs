@@ -44,10 +44,6 @@ pub(super) struct Vacancy(Span);
 impl Vacancy {
     const FREE: Self = Self(Span::MAX);
 
-    pub(super) fn is_free(self) -> bool {
-        self == Self::FREE
-    }
-
     pub(super) fn admits(self, service: Span) -> bool {
         service <= self.0
     }

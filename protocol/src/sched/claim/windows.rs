@@ -8,11 +8,8 @@ use super::turns::Turns;
 use super::{Claims, Effect};
 use crate::limits;
 use crate::peer::{PeerId, StreamId};
-use crate::time::{Span, Time};
+use crate::time::Time;
 use crate::wire::claim::{FromWorker, Open, Window, progress_mark};
-
-/// Delay of a claim for which another requester has to make way. An offer that idle workers serve is withdrawn by then.
-const IDLE_WORKERS_FIRST: Span = limits::OFFER_INTERVAL.saturating_mul(2);
 
 impl Claims {
     /// Starts fetched jobs while slots are free.
@@ -138,8 +135,7 @@ impl Claims {
         }
         let Some(vacancy) = Turns::of(self).vacancy() else { return };
         let share = self.last_claim.map_or(now, |last| last + limits::CLAIM_SHARE);
-        let wait = if vacancy.is_free() { Span::ZERO } else { IDLE_WORKERS_FIRST };
-        let at = if idle { now } else { share.max(now + wait) };
+        let at = if idle { now } else { share.max(now) };
         let mut random = self.random.clone();
         let spread = at + random.span_below(self.claim_spread);
         // In a simulation only claims advance the generator, so that omitted events change no delay.

@@ -1,8 +1,9 @@
 //! One claimant, as the requester knows it.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::line::Line;
+use super::tuning::{HOME_PERCENT, LOAD_PERCENT};
 use crate::limits;
 use crate::name::ValueName;
 use crate::peer::{PeerId, StreamId};
@@ -20,9 +21,36 @@ pub enum ClaimantId {
     Stream(StreamId),
 }
 
+/// Work that a machine may get, after its recent failures.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Health {
+    /// As much as it claims.
+    #[default]
+    Good,
+    /// One task at a time, because it has not succeeded since its rest.
+    Recovering,
+    /// Only the failed tasks of others, one at a time, until another machine has repeated one of its own.
+    Suspect,
+    /// None until this time.
+    Resting(Time),
+}
+
+/// The requester's opinion of a machine. It outlasts claims, so a claimant only has a copy.
+#[derive(Clone, Copy, PartialEq, Debug, Default)]
+pub(super) struct Standing {
+    pub(super) health: Health,
+    pub(super) speed: Speed,
+    pub(super) is_preferred: bool,
+    /// Number of cores that the leases of a volunteer may have.
+    pub(super) allowance: Option<u32>,
+    /// Number of confirmed results that a new volunteer lacks.
+    pub(super) unproven: Option<u32>,
+}
+
 /// Known state of a claimant.
 #[derive(Debug)]
 pub(in crate::sched) struct Claimant {
+    pub(super) id: ClaimantId,
     /// `None` for this machine.
     pub(super) peer: Option<PeerId>,
     /// Name of the member; empty if it is unknown.
@@ -32,77 +60,78 @@ pub(in crate::sched) struct Claimant {
     pub(in crate::sched) capabilities: Capabilities,
     /// False if its jobs cannot watch system calls, as those of [commands](super::Input::Command) do.
     pub(in crate::sched) runs_commands: bool,
+    pub(super) standing: Standing,
     pub(super) window: Window,
     /// See [`Progress::reserve`](crate::wire::claim::Progress::reserve).
     pub(super) reserve: u32,
-    /// Time from which it may take over starved runs. Cores that have only just become free may be busy again at once.
+    /// Time from which it may take over runs. Cores that the owner has only just left may be busy again at once.
     pub(super) relieves_from: Time,
     /// True if it accepts the messages that are newer than release 0.2.0.
     pub(super) is_current: bool,
     /// True if it is trusted to report a lack of progress, and continues long jobs without a stream.
     pub(super) resumes: bool,
-    /// Changes only through [`Claimants::set_speed`](super::claimants::Claimants::set_speed).
-    pub(super) speed: Speed,
     /// Time of its claim.
     pub(super) opened: Time,
+    /// Time until which other workers may answer the same offer.
+    pub(super) wave_end: Time,
     pub(super) leases: BTreeSet<LeaseId>,
     /// Total cores of those leases.
     pub(super) cores: u32,
-    /// Time from which thunks may wait in its queue. Until then, the other workers that answer the same offer may
-    /// bring free slots.
-    pub(super) queue_opens: Time,
-    /// Time of the last message from the claimant.
+    /// Its last lease since its health has changed. Older ones may last for hours, and show nothing.
+    pub(super) last_lease: Option<LeaseId>,
+    pub(super) last_granted: Time,
     pub(super) last_received: Time,
-    /// Time of the last message to the claimant.
     pub(super) last_sent: Time,
     /// True if the claimant was notified that there is no work.
     pub(super) is_notified: bool,
     pub(super) holds: Holds,
-    /// Time of its last lease.
-    pub(super) last_granted: Time,
     pub(super) line: Line,
 }
 
 impl Claimant {
+    /// Returns the claimant of a stream, or this machine.
     pub(super) fn new(
         now: Time,
-        peer: Option<PeerId>,
+        worker: Option<(StreamId, PeerId)>,
         capabilities: Capabilities,
         window: Window,
     ) -> Self {
         Self {
-            peer,
+            id: worker.map_or(ClaimantId::Own, |(stream, _)| ClaimantId::Stream(stream)),
+            peer: worker.map(|(_, peer)| peer),
             name: String::new(),
             cohort: None,
             capabilities,
             runs_commands: true,
+            standing: Standing::default(),
             window,
             reserve: 0,
             relieves_from: now,
             is_current: false,
             resumes: false,
-            speed: Speed::default(),
             opened: now,
+            wave_end: now,
             leases: BTreeSet::new(),
             cores: 0,
-            queue_opens: if peer.is_some() { now + limits::CLAIM_SPREAD } else { now },
+            last_lease: None,
+            last_granted: now,
             last_received: now,
             last_sent: now,
             is_notified: false,
             holds: Holds::default(),
-            last_granted: now,
             line: Line::default(),
         }
+    }
+
+    pub(super) fn is_own(&self) -> bool {
+        self.id == ClaimantId::Own
     }
 
     /// Returns the number of cores that a thunk takes on the claimant. A thunk that wants more than
     /// there are gets all of them. A worker enforces its own slots; on this machine, the requester
     /// does.
     pub(super) fn cores_of(&self, wanted: u16) -> u32 {
-        let there = match self.peer {
-            Some(_) => self.capabilities.cores,
-            None => self.window.slots,
-        };
+        let there = if self.is_own() { self.window.slots } else { self.capabilities.cores };
         u32::from(wanted).min(there).max(1)
     }
 
@@ -111,16 +140,45 @@ impl Claimant {
         self.window.slots.max(self.window.prefetch.min(1))
     }
 
-    /// Returns true if a thunk fits below `bound`. A claimant without leases accepts any thunk that
-    /// its machine can run, however small its window is, or the thunk would wait forever.
-    pub(super) fn has_room(&self, cores: u32, bound: u32) -> bool {
-        let few = self.leases.len() < limits::CLAIM_LEASES;
-        few && bound > 0 && (self.cores == 0 || self.cores.saturating_add(cores) <= bound)
+    /// Returns the number of cores that further leases may have, until all have `total`.
+    fn room_below(&self, total: u32) -> u32 {
+        let is_tested = self.last_lease.is_some_and(|lease| self.leases.contains(&lease));
+        let most = match self.standing.health {
+            _ if self.leases.len() >= limits::CLAIM_LEASES => 0,
+            Health::Good => u32::MAX,
+            Health::Recovering | Health::Suspect => (!is_tested).into(),
+            Health::Resting(_) => 0,
+        };
+        total.min(self.standing.allowance.unwrap_or(total)).saturating_sub(self.cores).min(most)
     }
 
-    /// Returns true if the claimant has fewer leases than its window and its reserve allow.
-    pub(super) fn has_free_cores(&self) -> bool {
-        self.window.cores().saturating_add(self.reserve) > self.cores
+    /// Returns the number of cores for leases that start at once.
+    pub(super) fn idle(&self) -> u32 {
+        self.room_below(self.window.slots)
+    }
+
+    /// Like [`Self::idle`], with those that wait in its queue.
+    pub(super) fn room(&self) -> u32 {
+        self.room_below(self.window.cores())
+    }
+
+    /// Like [`Self::room`], with those that starve beside its owner's processes.
+    pub(super) fn room_with_reserve(&self) -> u32 {
+        self.room_below(self.window.cores().saturating_add(self.reserve))
+    }
+
+    /// Returns the percentage by which its next run counts as slower than its speed says. The load of a full machine is
+    /// unknown at the time when that run starts.
+    pub(super) fn handicap(&self) -> i32 {
+        let busy = if self.cores < self.window.slots { u64::from(self.cores) } else { 0 };
+        let load = LOAD_PERCENT as u64 * busy / u64::from(self.window.slots.max(1));
+        load as i32 + if self.line.is_relayed { HOME_PERCENT } else { 0 }
+    }
+
+    /// Returns the speed with which its next run is planned. Without `knows_speeds`, all machines are alike.
+    pub(super) fn pace(&self, knows_speeds: bool) -> Speed {
+        let speed = if knows_speeds { self.standing.speed } else { Speed::default() };
+        speed.raised(if self.is_own() { HOME_PERCENT } else { 0 }).raised(-self.handicap())
     }
 
     /// Returns the time when the requester must act if nothing happens: send a message, or drop the
@@ -131,27 +189,33 @@ impl Claimant {
     }
 }
 
-/// Values that a claimant probably has: those that it reported, received or produced.
+/// Values that a claimant probably has: those that it reported, produced, or needs for a lease.
 #[derive(Debug, Default)]
 pub(super) struct Holds {
-    set: BTreeSet<ValueName>,
+    /// False for those that may still be on their way.
+    values: BTreeMap<ValueName, bool>,
     order: VecDeque<ValueName>,
 }
 
 impl Holds {
     pub(super) fn contains(&self, name: &ValueName) -> bool {
-        self.set.contains(name)
+        self.values.contains_key(name)
     }
 
-    pub(super) fn insert(&mut self, name: ValueName) {
-        if !self.set.insert(name) {
-            return;
+    pub(super) fn has_received(&self, name: &ValueName) -> bool {
+        self.values.get(name) == Some(&true)
+    }
+
+    pub(super) fn insert(&mut self, name: ValueName, is_received: bool) {
+        if let Some(known) = self.values.get_mut(&name) {
+            return *known |= is_received;
         }
+        self.values.insert(name, is_received);
         self.order.push_back(name);
         if self.order.len() > limits::CLAIMANT_HOLDS
             && let Some(oldest) = self.order.pop_front()
         {
-            self.set.remove(&oldest);
+            self.values.remove(&oldest);
         }
     }
 }

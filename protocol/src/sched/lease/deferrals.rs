@@ -52,10 +52,6 @@ impl Deferrals {
         self.all.contains_key(&run)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.all.is_empty()
-    }
-
     pub(super) fn iter(&self) -> impl Iterator<Item = (RunId, &Deferred)> {
         self.all.iter().map(|(run, it)| (*run, it))
     }

@@ -1,229 +1,167 @@
 //! Leases that end without a result: failed runs, and claimants that are lost or evicted.
 
+use super::absences::{Absence, Loss, PATIENCE_MIN};
 use super::claimant::{Claimant, ClaimantId};
-use super::resumption::Loss;
+use super::confirmation::doubts_failure;
+use super::schedule::Schedule;
 use super::task::ActiveLease;
-use super::{Effect, LeaseEvent, Leases};
+use super::timers::Timer;
+use super::{Effect, LeaseEvent};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::sched::audit::Need;
 use crate::sched::force::{Failure, FailureClass, RunId};
+use crate::sched::history::Work;
 use crate::thunk::Isolation;
-use crate::time::Time;
-use crate::wire::claim::{LeaseFailure, LeaseId};
+use crate::time::Span;
+use crate::wire::claim::LeaseId;
 
-impl Leases {
-    /// Removes a lease that failed.
-    pub(super) fn fail(
-        &mut self,
-        now: Time,
-        peer: Option<PeerId>,
-        lease: LeaseId,
-        failure: LeaseFailure,
-        effects: &mut Vec<Effect>,
-    ) {
-        let claimant_id = self.schedule.table.lease(lease).map(|granted| granted.claimant);
-        if let Some(granted) =
-            claimant_id.and_then(|claimant_id| self.schedule.table.remove_lease(claimant_id, lease))
-        {
-            self.on_failed(now, peer, granted, failure, effects);
-        }
+/// Removes a lease that has failed. `peer` is `None` for this machine.
+pub(super) fn fail(s: &mut Schedule, id: LeaseId, peer: Option<PeerId>, failure: Failure) {
+    let Some(lease) = s.table.remove_lease(id) else { return };
+    let (run, class, reason) = (lease.run, failure.class, failure.reason.clone());
+    if lease.cohort.is_some() {
+        return on_volunteer_failed(s, run, peer, failure);
     }
-
-    /// Handles a failed run. `peer` is `None` for this machine.
-    pub(super) fn on_failed(
-        &mut self,
-        now: Time,
-        peer: Option<PeerId>,
-        granted: ActiveLease,
-        failure: LeaseFailure,
-        effects: &mut Vec<Effect>,
-    ) {
-        if granted.cohort.is_some() {
-            return self.on_volunteer_failed(now, (peer, granted.run), failure, effects);
-        }
-        let Some(task) = self.schedule.table.task(granted.run) else { return };
-        // The worker may have failed because an input is gone, or because it cannot reach its holder.
-        let lacks_inputs = failure.class == FailureClass::Machine
-            && peer.is_some()
-            && self.schedule.custody.copy_inputs(now, task, effects);
-        let claimant = self.schedule.table.claimant(granted.claimant);
-        let is_weak = claimant.is_some_and(|it| it.capabilities.isolation < Isolation::Sandbox);
-        let Some(task) = self.schedule.table.task_mut(granted.run) else { return };
-        if lacks_inputs && task.failures == 0 {
-            task.failures += 1;
-            return self.schedule.table.requeue(granted.run, peer, &failure.reason, effects);
-        }
-        if failure.class == FailureClass::NeedsSandbox && is_weak {
-            // It is in no queue while it has a lease.
-            task.class.isolation = Isolation::Sandbox;
-            let task = &self.schedule.table.tasks()[&granted.run];
-            let could = |it: &Claimant| {
-                self.schedule.table.slots_for(task, it) > 0
-                    && task.fits(it)
-                    && self.schedule.verifier.admits(task.run, it)
-            };
-            if !task.leases.is_empty() || self.schedule.table.claimants().values().any(could) {
-                return self.schedule.table.requeue(granted.run, peer, &failure.reason, effects);
-            }
-            let failure = Failure { class: failure.class, reason: failure.reason.into() };
-            return self.schedule.finish(now, granted.run, Err(failure), effects);
-        }
-        let name = task.name;
-        self.schedule.record.avoid_peer(name, peer);
-        let Some(task) = self.schedule.table.task_mut(granted.run) else { return };
-        let LeaseFailure { class, reason } = failure;
-        if class != FailureClass::Program {
-            task.failures += 1;
-            let has_copy = !task.leases.is_empty();
-            let again = task.failures < limits::LEASE_MACHINE_FAILURES;
-            // If there is no other machine, the force machine decides at once whether to retry
-            // here.
-            let elsewhere = self.members > 0 || self.schedule.table.claimants().len() > 1;
-            if elsewhere {
-                self.schedule.record.reputations_mut().record_failure(now, peer);
-            }
-            if has_copy || (again && elsewhere) {
-                return self.schedule.table.requeue(granted.run, peer, &reason, effects);
-            }
-        }
-        let failure = Failure { class, reason: reason.as_str().into() };
-        if class == FailureClass::Program
-            && self.doubts_failure(now, (&granted, peer), Some(failure.clone()))
-        {
-            return self.schedule.table.requeue(granted.run, peer, &reason, effects);
-        }
-        self.schedule.finish(now, granted.run, Err(failure), effects);
-    }
-
-    /// Handles a failure that a volunteer reports. It never ends the run, because it may be a lie.
-    fn on_volunteer_failed(
-        &mut self,
-        now: Time,
-        (peer, run): (Option<PeerId>, RunId),
-        LeaseFailure { class, reason }: LeaseFailure,
-        effects: &mut Vec<Effect>,
-    ) {
-        let is_program = class == FailureClass::Program;
-        let Some(name) = self.schedule.table.task(run).map(|task| task.name) else { return };
-        if self.schedule.record.avoid_peer(name, peer) >= limits::LEASE_MACHINE_FAILURES as usize
-            || is_program
-        {
-            self.schedule.verifier.require(now, run, Need::Trusted);
-            self.schedule.repeat(now, run, effects);
-        }
-        if !is_program {
-            self.schedule.record.reputations_mut().record_failure(now, peer);
-            self.schedule.table.requeue(run, peer, &reason, effects);
-        }
-    }
-
-    /// Handles the loss of a lease together with its holder.
-    pub(super) fn lose_lease(
-        &mut self,
-        now: Time,
-        run: RunId,
-        peer: Option<PeerId>,
-        reason: &str,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(task) = self.schedule.table.task_mut(run) else { return };
-        task.losses += 1;
-        if task.losses < limits::LEASE_LOSSES || !task.leases.is_empty() {
-            return self.schedule.table.requeue(run, peer, reason, effects);
-        }
-        let reason =
-            format!("{} machines were lost while they ran it; the last one: {reason}", task.losses);
-        let failure = Failure::of_machine(reason);
-        self.schedule.finish(now, run, Err(failure), effects);
-    }
-
-    /// Removes a claimant that is gone, and requeues its leases, unless they wait for its return. Leases whose results
-    /// are being checked stay.
-    pub(super) fn drop_claimant(
-        &mut self,
-        now: Time,
-        claimant_id: ClaimantId,
-        (loss, reason): (Loss, &str),
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(claimant) = self.schedule.table.claimant(claimant_id) else { return };
-        let (peer, leases) = (claimant.peer, claimant.leases.iter());
-        let leases: Vec<LeaseId> =
-            leases.copied().filter(|lease| !self.schedule.table.is_pending(*lease)).collect();
-        let (mut has_lost, mut is_awaited) = (false, false);
-        for lease in leases {
-            let Some(granted) = self.schedule.table.remove_lease(claimant_id, lease) else {
-                continue;
-            };
-            if self.schedule.await_return(now, &granted, loss) {
-                is_awaited = true;
-            } else {
-                has_lost = true;
-                self.lose_lease(now, granted.run, peer, reason, effects);
-            }
-        }
-        // A backoff would refuse the claim with which it returns.
-        if has_lost && !is_awaited {
-            self.schedule.record.reputations_mut().record_failure(now, peer);
-        }
-        self.schedule.resumption.forget_orphans(claimant_id);
-        self.schedule.table.remove_claimant(claimant_id);
-    }
-
-    pub(super) fn evict(
-        &mut self,
-        now: Time,
-        claimant_id: ClaimantId,
-        loss: (Loss, &str),
-        effects: &mut Vec<Effect>,
-    ) {
-        self.drop_claimant(now, claimant_id, loss, effects);
-        if let ClaimantId::Stream(stream) = claimant_id {
-            effects.push(Effect::Close(stream));
-        }
-    }
-
-    pub(super) fn evict_for(
-        &mut self,
-        now: Time,
-        claimant_id: ClaimantId,
-        what: &'static str,
-        effects: &mut Vec<Effect>,
-    ) {
-        if let Some(peer) =
-            self.schedule.table.claimant(claimant_id).and_then(|claimant| claimant.peer)
-        {
-            self.schedule.record.reputations_mut().record_failure(now, Some(peer));
-            effects.push(Effect::Event(LeaseEvent::Misbehaved(peer, what)));
-        }
-        self.evict(now, claimant_id, (Loss::Evicted, what), effects);
-    }
-
-    /// Bars a peer that returned false results, and requeues its leases.
-    pub(super) fn on_false_result(&mut self, now: Time, peer: PeerId, effects: &mut Vec<Effect>) {
-        self.schedule.record.reputations_mut().ban(now, peer);
-        let what = "its thunks have other outputs on this machine";
-        effects.push(Effect::Event(LeaseEvent::Misbehaved(peer, what)));
-        let reason = "it returned false results";
-        let is_theirs = |granted: &ActiveLease| {
-            granted.pending.as_ref().is_some_and(|(answered_by, _)| *answered_by == peer)
+    let Some(task) = s.table.task(run) else { return };
+    // The worker may have failed because an input is gone, or because it cannot reach its holder.
+    let lacks_inputs = class == FailureClass::Machine
+        && peer.is_some()
+        && s.custody.copy_inputs(s.now, task, &mut s.effects);
+    let claimant = s.table.claimants.get(lease.claimant);
+    let is_weak = claimant.is_some_and(|it| it.capabilities.isolation < Isolation::Sandbox);
+    // If there is no other machine, the force machine decides at once whether to retry here.
+    let has_others = s.members > 0 || s.table.claimants.workers() > 0;
+    let Some(task) = s.table.task_mut(run) else { return };
+    let has_copy = !task.leases.is_empty();
+    let is_repeated = if lacks_inputs && task.failures == 0 {
+        task.failures += 1;
+        true
+    } else if class == FailureClass::NeedsSandbox && is_weak {
+        // It is in no queue while it has a lease.
+        task.class.isolation = Isolation::Sandbox;
+        let task = &s.table.tasks()[&run];
+        let could = |it: &Claimant| {
+            s.table.slots_for(task, it) > 0 && task.fits(it) && s.verifier.admits(run, it)
         };
-        let answered: Vec<(LeaseId, ClaimantId)> = self
-            .schedule
-            .table
-            .leases()
-            .iter()
-            .filter(|(_, granted)| is_theirs(granted))
-            .map(|(lease, granted)| (*lease, granted.claimant))
-            .collect();
-        for (lease, claimant_id) in answered {
-            if let Some(granted) = self.schedule.table.remove_lease(claimant_id, lease) {
-                self.lose_lease(now, granted.run, Some(peer), reason, effects);
-            }
+        has_copy || s.table.claimants.values().any(could)
+    } else if class == FailureClass::Program {
+        s.record.avoid_peer(task.name, peer);
+        doubts_failure(s, &lease, peer, Some(failure.clone()))
+    } else {
+        s.record.avoid_peer(task.name, peer);
+        task.failures += 1;
+        if has_others {
+            s.record.reputations.record_failure(s.now, peer);
         }
-        if let Some(claimant_id) = self.schedule.table.claimants().of_peer(peer) {
-            self.evict(now, claimant_id, (Loss::Evicted, reason), effects);
+        has_copy || has_others && task.failures < limits::LEASE_MACHINE_FAILURES
+    };
+    if is_repeated { s.requeue(run, peer, &reason) } else { s.finish(run, Err(failure)) }
+}
+
+/// Handles a failure that a volunteer reports. It never ends the run, because it may be a lie.
+fn on_volunteer_failed(s: &mut Schedule, run: RunId, peer: Option<PeerId>, failure: Failure) {
+    let is_program = failure.class == FailureClass::Program;
+    let Some(name) = s.table.task(run).map(|task| task.name) else { return };
+    if s.record.avoid_peer(name, peer) >= limits::LEASE_MACHINE_FAILURES as usize || is_program {
+        s.verifier.require(s.now, run, Need::Trusted);
+        s.repeat(run);
+    }
+    if !is_program {
+        s.record.reputations.record_failure(s.now, peer);
+        s.requeue(run, peer, &failure.reason);
+    }
+}
+
+/// Handles the loss of a lease together with its holder.
+pub(super) fn lose_lease(s: &mut Schedule, run: RunId, peer: Option<PeerId>, reason: &str) {
+    let Some(task) = s.table.task_mut(run) else { return };
+    task.losses += 1;
+    if task.losses < limits::LEASE_LOSSES || !task.leases.is_empty() {
+        return s.requeue(run, peer, reason);
+    }
+    let reason =
+        format!("{} machines were lost while they ran it; the last one: {reason}", task.losses);
+    s.finish(run, Err(Failure::of_machine(reason)));
+}
+
+/// Removes a claimant that is gone, and requeues its leases, unless they wait for its return. Leases whose results
+/// are being checked stay.
+pub(super) fn drop_claimant(s: &mut Schedule, id: ClaimantId, loss: Loss, reason: &str) {
+    let Some(claimant) = s.table.claimants.get(id) else { return };
+    let (peer, leases) = (claimant.peer, claimant.leases.iter().copied());
+    let (mut has_lost, mut is_awaited) = (false, false);
+    for lease in Vec::from_iter(leases.filter(|lease| !s.table.is_pending(*lease))) {
+        let Some(lease) = s.table.remove_lease(lease) else { continue };
+        if await_return(s, &lease, loss).is_some() {
+            is_awaited = true;
+        } else {
+            has_lost = true;
+            lose_lease(s, lease.run, peer, reason);
         }
+    }
+    // A backoff would refuse the claim with which it returns.
+    if has_lost && !is_awaited {
+        s.record.reputations.record_failure(s.now, peer);
+    }
+    s.absences.forget_orphans(id);
+    s.table.claimants.remove(id);
+}
+
+/// Lets the run of a removed lease [wait for its lost worker](super::resumption), if that is worth it.
+fn await_return(s: &mut Schedule, lease: &ActiveLease, loss: Loss) -> Option<()> {
+    let (worker, task) = (s.table.claimants.get(lease.claimant)?, s.table.task(lease.run)?);
+    let peer = worker.peer.filter(|_| worker.resumes && task.leases.is_empty())?;
+    let (now, ran) = (s.now, lease.ran(s.now));
+    let (wait, silence) = match loss {
+        Loss::Closed => (limits::REOPEN_WAIT, Span::ZERO),
+        Loss::Silent => (limits::RESUME_WAIT.max(ran), limits::CLAIM_TIMEOUT),
+        Loss::Evicted => return None,
+    };
+    // A silent worker may have been asleep.
+    let is_short = |work: Work| {
+        work.bound_at(worker.standing.speed).max(ran - silence) < limits::RESUME_RUN_TIME
+    };
+    if ran < limits::RESUME_RUN_TIME || s.record.history().work(task.step).is_some_and(is_short) {
+        return None;
+    }
+    let is_crowded = s.table.claimants.is_crowd() || s.absences.is_crowded();
+    let absence = Absence { peer, since: now, ran, until: now + wait, is_crowded };
+    s.timers.set(now + PATIENCE_MIN, Timer::Absence(lease.run));
+    s.absences.waits.insert(lease.run, absence);
+    s.table.enqueue(lease.run);
+    Some(())
+}
+
+/// Like [`drop_claimant`], and closes its stream.
+pub(super) fn evict(s: &mut Schedule, id: ClaimantId, loss: Loss, reason: &str) {
+    drop_claimant(s, id, loss, reason);
+    if let ClaimantId::Stream(stream) = id {
+        s.effects.push(Effect::Close(stream));
+    }
+}
+
+/// Evicts a claimant that has broken a rule of the protocol.
+pub(super) fn evict_for(s: &mut Schedule, id: ClaimantId, what: &'static str) {
+    if let Some(peer) = s.table.claimants.get(id).and_then(|claimant| claimant.peer) {
+        s.record.reputations.record_failure(s.now, Some(peer));
+        s.report(LeaseEvent::Misbehaved(peer, what));
+    }
+    evict(s, id, Loss::Evicted, what);
+}
+
+/// Bars a peer that returned false results, and requeues its leases.
+pub(super) fn on_false_result(s: &mut Schedule, peer: PeerId) {
+    s.record.reputations.ban(s.now, peer);
+    s.report(LeaseEvent::Misbehaved(peer, "its thunks have other outputs on this machine"));
+    let reason = "it returned false results";
+    let is_theirs = |it: &&ActiveLease| it.pending.as_ref().is_some_and(|(by, _)| *by == peer);
+    for id in Vec::from_iter(s.table.leases().values().filter(is_theirs).map(|it| it.id)) {
+        if let Some(lease) = s.table.remove_lease(id) {
+            lose_lease(s, lease.run, Some(peer), reason);
+        }
+    }
+    if let Some(id) = s.table.claimants.of(Some(peer)).map(|it| it.id) {
+        evict(s, id, Loss::Evicted, reason);
     }
 }

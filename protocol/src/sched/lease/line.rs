@@ -1,10 +1,8 @@
 //! The line between the requester and one worker, as the times of leases show it.
 
+use super::tuning::{NEAR_PER_KIB, SLOW_PER_KIB};
 use crate::limits;
 use crate::time::Span;
-
-/// Time per KiB from which a line counts as slow: 2.5 MB/s for one of its transfers.
-const SLOW_PER_KIB: Span = Span::from_us(400);
 
 /// Measured costs of transfers. They include the time lost to other transfers on the same line.
 #[derive(Clone, Copy, Debug, Default)]
@@ -18,6 +16,14 @@ pub(super) struct Line {
 }
 
 impl Line {
+    /// A line of which nothing is known but that it is near.
+    pub(super) const NEAR: Self = Self {
+        round_trip: None,
+        up_per_kib: Some(NEAR_PER_KIB),
+        down_per_kib: Some(NEAR_PER_KIB),
+        is_relayed: false,
+    };
+
     pub(super) fn is_known(&self) -> bool {
         self.round_trip.is_some()
     }

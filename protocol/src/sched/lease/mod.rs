@@ -24,86 +24,78 @@
 //! end while its worker keeps the outputs: see [`OutputPolicy`](super::custody::OutputPolicy).
 //!
 //! A claimant: `Opened` -> leases within its window -> `Closed`, silent for
-//! [`limits::CLAIM_TIMEOUT`], replaced by a newer stream of its peer, or breaking the protocol.
+//! [`CLAIM_TIMEOUT`](crate::limits::CLAIM_TIMEOUT), replaced by a newer stream of its peer, or breaking the protocol.
 //!
-//! [`Leases`] applies the messages of the protocol. Its parts have the state:
+//! `docs/internals/scheduler.md` explains the decisions. Each layer uses only those below it:
 //!
-//! | part | job |
-//! |---|---|
-//! | `LeaseTable` | keeps runs, queues, claimants and leases consistent; its `OwnSlots` divide this machine |
-//! | `Verifier` | decides who may get a run, and which results of volunteers count |
-//! | `OutputCustody` | decides which outputs stay on workers, and tracks them |
-//! | `TrackRecord` | remembers reputations, run times and failures |
-//! | `Resumption` | lets long runs wait for their lost workers, and adopts the jobs that have continued |
-//! | `Schedule` | combines these five into the conditions of a lease |
-//! | `Openings`, `Census`, `Summaries` | index claimants and leases, so that an event visits only those that it changes |
-//! | `Granter` | fills free slots with queued thunks |
-//! | `IdleSlots` | fills the remaining slots with moves and second copies |
+//! | layer | modules | job |
+//! |---|---|---|
+//! | inputs | `receive`, `ballots`, `results`, `resumption`, `starvation`, `failures`, `confirmation` | apply messages, results and timers |
+//! | decisions | `round`, `probation`, `review` | give slots to queued tasks, and the remaining ones to moves and copies |
+//! | questions | `eligibility`, `finish`, `lateness` | may a claimant take a task, when would it finish, and is a run late? |
+//! | state | `schedule`, and its parts | keeps tasks, claimants, leases, outputs and experience consistent |
 
+mod absences;
 mod ballots;
-mod census;
 mod claimant;
 mod claimants;
 mod confirmation;
-mod copies;
 mod deferrals;
-mod doubts;
+mod eligibility;
 mod failures;
-mod finish_time;
-mod grant;
-mod idle_slots;
+mod finish;
+mod latecomers;
+mod lateness;
 mod line;
-mod openings;
 mod outputs;
 mod own_slots;
-mod pauses;
 mod places;
-mod preference;
 mod probation;
 mod queries;
 mod ready_queues;
 mod receive;
 mod results;
 mod resumption;
+mod review;
+mod round;
 mod schedule;
 mod simulated;
 mod stages;
 mod starvation;
-mod stragglers;
-mod summaries;
 mod table;
 mod task;
 #[cfg(test)]
 mod tests;
 mod timers;
 mod track_record;
-mod transfer_time;
+mod tuning;
 mod verification;
-mod wanted;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use self::absences::Loss;
+use self::claimant::Claimant;
 pub use self::claimant::ClaimantId;
-use self::grant::Granter;
-use self::idle_slots::IdleSlots;
+use self::claimants::Claimants;
+pub use self::eligibility::WaitReason;
 pub use self::outputs::OutputCopy;
 pub use self::own_slots::SessionId;
-use self::resumption::Loss;
+use self::probation::Probation;
+use self::review::Reviewer;
+use self::round::Round;
 use self::schedule::Schedule;
 pub use self::simulated::Room;
-pub use self::stages::{Stage, StepState, WaitReason};
+pub use self::stages::{Stage, StepState};
 use self::task::Task;
 pub use self::task::Wish;
 use self::timers::Timer;
 pub use self::verification::{Dispute, Verification};
 use crate::disclosure::Audience;
 use crate::graph::Outputs;
-use crate::limits;
 use crate::name::{ThunkName, ValueName};
 use crate::peer::{PeerId, StreamId};
 use crate::sched::audit::{AuditResult, Volunteers, Work};
-use crate::sched::changes::Changes;
 use crate::sched::force::{Failure, RunId};
 use crate::sched::history::History;
 use crate::sched::level::Level;
@@ -114,8 +106,12 @@ use crate::time::{Span, Time};
 use crate::wire::admission::Grant;
 use crate::wire::claim::{
     Capabilities, FromRequester, FromWorker, KeptOutputs, LeaseId, Open, SignedReduction, Timeline,
+    Window,
 };
 use crate::wire::standing::Testimony;
+
+/// Number of tasks, claimants or outputs up to which the invariants are checked. Each check visits all of them.
+const CHECKED_MAX: usize = 64;
 
 /// Input of the state machine.
 #[derive(Debug)]
@@ -344,14 +340,17 @@ impl Default for LeasePolicy {
 /// State machine for leases. One per requester.
 pub struct Leases {
     schedule: Schedule,
-    granter: Granter,
-    idle: IdleSlots,
+    placement: Box<dyn Placement>,
+    probation: Probation,
+    reviewer: Reviewer,
     /// See [`LeasePolicy::isolation`].
     isolation: Isolation,
-    /// Number of other members that are connected.
-    members: usize,
-    /// Time at which the last worker claims again that was refused for lack of a place.
-    last_return: Time,
+    /// True if the driver places all runs.
+    is_directed: bool,
+    /// Time at which another round may grant more, even if nothing happens.
+    next_round: Option<Time>,
+    /// Number of tasks that have become ready.
+    order: u64,
     next: NextRun,
 }
 
@@ -381,196 +380,228 @@ impl Leases {
     pub fn new(policy: LeasePolicy, own: Capabilities) -> Self {
         // An owner who has chosen `bare` accepts it for own thunks. The engine refuses those that demand more.
         let own = Capabilities { isolation: own.isolation.max(Isolation::Container), ..own };
+        let own = Claimant::new(Time::ZERO, None, own, Window::default());
+        let mut schedule = Schedule::default();
+        schedule.table.claimants = Claimants::new(policy.placement.looks_ahead());
+        schedule.record.hear(&own);
+        schedule.table.claimants.insert(own);
+        schedule.update_standing(None);
         Self {
-            schedule: Schedule::new(own, policy.placement.looks_ahead()),
-            granter: Granter::new(policy.placement),
-            idle: IdleSlots::new(policy.speculation),
+            schedule,
+            placement: policy.placement,
+            probation: Probation::default(),
+            reviewer: Reviewer::new(policy.speculation),
             isolation: policy.isolation,
-            members: 0,
-            last_return: Time::ZERO,
+            is_directed: false,
+            next_round: None,
+            order: 0,
             next: NextRun::default(),
         }
     }
 
     /// Returns this machine, for a change of what it can run.
-    pub(super) fn own_mut(&mut self) -> Option<&mut claimant::Claimant> {
-        self.idle.invalidate();
-        self.schedule.table.claimant_mut(ClaimantId::Own)
+    pub(super) fn own_mut(&mut self) -> Option<&mut Claimant> {
+        self.schedule.table.claimants.of_mut(None)
+    }
+
+    pub(super) fn set_speed(&mut self, permille: u32) {
+        let s = &mut self.schedule;
+        if let Some(own) = s.table.claimants.of_mut(None) {
+            own.capabilities = own.capabilities.with_speed(permille);
+            s.record.hear(own);
+            s.record.reputations.mark_changed(None);
+        }
     }
 
     /// Applies one input and appends its effects.
     pub fn handle(&mut self, now: Time, input: Input, effects: &mut Vec<Effect>) {
-        self.idle.skip_checks(&self.schedule, now + Span::from_us(1));
-        let Schedule { table, verifier, custody, preference, .. } = &mut self.schedule;
-        if !matches!(input, Input::Received(_, FromWorker::Heartbeat(_)) | Input::Silent(..)) {
-            self.idle.invalidate();
+        self.schedule.now = now;
+        if self.apply(input) {
+            self.assign();
         }
+        self.conclude(effects);
+    }
+
+    /// Returns false if the input changes no choice of a round.
+    fn apply(&mut self, input: Input) -> bool {
+        let s = &mut self.schedule;
         match input {
-            // These free no slots.
-            Input::Wish(run, wish) => return self.next.of(run).wish = wish,
-            Input::Audience(run, audience) => return self.next.of(run).audience = Some(audience),
-            Input::Session(run, session) => return self.next.of(run).session = Some(session),
-            Input::Final(run) => return self.next.of(run).is_final = true,
-            Input::Command(run) => return self.next.of(run).is_command = true,
-            Input::ReportsFailure(lease) => {
-                return table.lease_mut(lease).into_iter().for_each(|it| it.reports_failure = true);
+            Input::Received(stream, FromWorker::Heartbeat(listed)) => {
+                return receive::on_heartbeat(s, ClaimantId::Stream(stream), &listed);
             }
-            Input::Guest(run) => return table.own_mut().add_guest(run),
-            Input::Levels(levels) => return self.granter.reorder(table, levels),
-            Input::Silent(stream, at) => return table.claimants_mut().expire_at(stream, at),
             Input::Received(stream, message @ FromWorker::Started(_)) => {
-                self.on_received(now, stream, message, effects);
-                self.schedule.check_invariants();
-                return self.schedule.table.claimants_mut().update_deadlines();
+                receive::on_message(s, ClaimantId::Stream(stream), message);
+                self.reviewer.schedule(s);
+                return false;
             }
-
-            Input::Ready { run, name, thunk, level } => {
-                self.on_ready(now, Task::new(now, run, name, thunk, level), effects)
+            Input::Received(stream, message) => {
+                receive::on_message(s, ClaimantId::Stream(stream), message)
             }
-            Input::Place(run, peer) => self.schedule.place(now, run, peer, effects),
-            Input::Stop(run) => self.schedule.stop(now, run, effects),
-            Input::Prefer(peers) => {
-                preference.set(peers);
-                table.claimants_mut().stale = Changes::ALL;
-            }
-
-            Input::OwnSlots(slots) => table.own_mut().set_limit(slots),
-            Input::SessionSlots(session, slots) => table.own_mut().set_slots(session, slots),
-            Input::Claimed(cores) => table.own_mut().set_claimed(cores),
-            Input::CheckSlots(slots) => self.schedule.check_slots = slots,
-            Input::EvictGuests => table.evict_guests(now, effects),
-            Input::OwnEnded(lease, end) => self.on_own_ended(now, lease, end, effects),
-            Input::OwnReduced(lease, reduction) => {
-                let granted = table.lease(lease).filter(|it| it.claimant == ClaimantId::Own);
-                if let Some(task) = granted.and_then(|granted| table.task(granted.run)) {
-                    verifier.compare(task, &reduction, effects);
-                }
-                if let Some(granted) = table.lease_mut(lease) {
-                    granted.wall_time = reduction.usage.wall_time;
-                }
-                self.on_own_ended(now, lease, Ok(Arc::new(reduction.outputs)), effects);
-            }
-
-            Input::Free(cores) => self.schedule.set_free(now, cores, effects),
-            Input::History(history) => {
-                table.claimants_mut().set_speed(None, history.speed(None));
-                self.schedule.record.set_history(*history);
-                self.schedule.summaries.learnt = Changes::ALL;
-            }
-            Input::Others(others) => self.members = others.into(),
-            Input::Members(members) => self.members = members,
-            Input::Relayed(peer, is_relayed) => table.claimants_mut().set_relayed(peer, is_relayed),
-            Input::Opened(stream, peer, open) => {
-                self.on_opened(now, stream, (peer, None), open, effects)
-            }
+            Input::Opened(stream, peer, open) => receive::on_opened(s, (stream, peer), None, open),
             Input::OpenedBy(stream, grant, open) => {
-                self.on_opened(now, stream, (grant.peer, Some(*grant)), open, effects)
+                receive::on_opened(s, (stream, grant.peer), Some(*grant), open)
             }
-            Input::Received(stream, message) => self.on_received(now, stream, message, effects),
-            Input::Closed(stream) => self.drop_claimant(
-                now,
+            Input::Closed(stream) => failures::drop_claimant(
+                s,
                 ClaimantId::Stream(stream),
-                (Loss::Closed, "its stream broke"),
-                effects,
+                Loss::Closed,
+                "its stream broke",
             ),
 
-            Input::OutputsFetched(lease, fetched) => {
-                self.on_outputs_fetched(now, lease, fetched, effects)
+            Input::Ready { run, name, thunk, level } => {
+                let task = Task::new(s.now, run, name, thunk, level);
+                self.on_ready(task);
             }
-            Input::Bring(names) => custody.copy(now, names, None, effects),
-            Input::Copied(copy, missing) => {
-                let bytes = custody.on_copied(&copy, &missing, effects);
-                let line = copy.holders.first().and_then(|it| table.claimants_mut().line_mut(*it));
-                if let Some(line) = line {
-                    line.record_download(bytes, now - copy.since);
-                }
+            Input::Place(run, peer) => self.place(run, peer),
+            Input::Stop(run) => drop(s.remove(run, false)),
+            Input::Prefer(peers) => {
+                s.latecomers.prefer(peers);
+                s.update_all_standings();
             }
+            Input::History(history) => {
+                s.latecomers.fastest = history.fastest();
+                s.record.set_history(*history);
+                s.table.claimants.values().for_each(|it| s.record.hear(it));
+                s.update_all_standings();
+            }
+            Input::Others(others) => s.members = others.into(),
+            Input::Members(members) => s.members = members,
+            Input::Relayed(peer, is_relayed) => s.table.claimants.set_relayed(peer, is_relayed),
             Input::Left(peer) => {
-                table.claimants_mut().forget_route(peer);
-                custody.on_left(peer, effects);
+                s.table.claimants.forget_route(peer);
+                s.custody.on_left(peer, &mut s.effects);
             }
 
-            Input::Replaced(lease, end) => self.on_replaced(now, lease, end, effects),
-            Input::FalseResult(peer) => self.on_false_result(now, peer, effects),
-            Input::Volunteers(volunteers) => verifier.set_volunteers(*volunteers),
-            Input::Testimony(testimony) => verifier.adopt(&testimony),
-            Input::Decided(peer, work, result) => {
-                let varying = verifier.decide(now, (peer, work), result, effects);
-                varying.into_iter().for_each(|run| table.make_private(run));
+            Input::OwnSlots(slots) => s.table.own.set_limit(slots),
+            Input::SessionSlots(session, slots) => s.table.own.set_slots(session, slots),
+            Input::Claimed(cores) => s.table.own.set_claimed(cores),
+            Input::CheckSlots(slots) => s.check_slots = slots,
+            Input::Free(cores) => starvation::set_free(s, cores),
+            Input::EvictGuests => starvation::evict_guests(s),
+            Input::OwnEnded(lease, end) => results::on_own_ended(s, lease, end),
+            Input::OwnReduced(lease, reduction) => results::on_own_reduced(s, lease, *reduction),
+
+            Input::OutputsFetched(lease, fetched) => ballots::on_outputs_fetched(s, lease, fetched),
+            Input::Replaced(lease, end) => results::on_replaced(s, lease, end),
+            Input::Bring(names) => s.custody.copy(s.now, names, None, &mut s.effects),
+            Input::Copied(copy, missing) => {
+                let bytes = s.custody.on_copied(&copy, &missing, &mut s.effects);
+                let holder =
+                    copy.holders.first().and_then(|it| s.table.claimants.of_mut(Some(*it)));
+                s.record.measure_line(holder, |it| it.record_download(bytes, s.now - copy.since));
             }
+
+            Input::FalseResult(peer) => failures::on_false_result(s, peer),
             Input::Excluded(peer) => {
-                verifier.exclude(peer);
-                self.on_false_result(now, peer, effects);
+                s.verifier.exclude(peer);
+                failures::on_false_result(s, peer);
+            }
+            Input::Volunteers(volunteers) => {
+                s.verifier.set_volunteers(*volunteers);
+                s.update_all_standings();
+            }
+            Input::Testimony(testimony) => s.verifier.adopt(&testimony),
+            Input::Decided(peer, work, result) => {
+                let varying = s.verifier.decide(s.now, (peer, work), result, &mut s.effects);
+                varying.into_iter().for_each(|run| s.table.make_private(run));
+            }
+            note => {
+                self.note(note);
+                return false;
             }
         }
-        self.assign(now, effects);
-        self.schedule.check_invariants();
+        true
+    }
+
+    /// Applies an input that only describes a run, a lease or a stream.
+    fn note(&mut self, input: Input) {
+        let Schedule { table, verifier, .. } = &mut self.schedule;
+        match input {
+            Input::Wish(run, wish) => self.next.of(run).wish = wish,
+            Input::Audience(run, audience) => self.next.of(run).audience = Some(audience),
+            Input::Session(run, session) => self.next.of(run).session = Some(session),
+            Input::Final(run) => self.next.of(run).is_final = true,
+            Input::Command(run) => self.next.of(run).is_command = true,
+            Input::Guest(run) => table.own.add_guest(run),
+            Input::Silent(stream, at) => table.claimants.expire_at(stream, at),
+            Input::ReportsFailure(lease) => {
+                table.lease_mut(lease).into_iter().for_each(|it| it.reports_failure = true)
+            }
+            Input::Levels(levels) if self.placement.follows_levels() => {
+                for (run, level) in levels.into_iter().filter(|(run, _)| !verifier.is_doubted(*run))
+                {
+                    let Some(task) = table.task(run) else { continue };
+                    let (_, order, _) = task.queue_position;
+                    let key = self.placement.key(level, order, task.input_bytes);
+                    table.reorder(run, level, (key, order, run));
+                }
+            }
+            Input::Levels(_) => {}
+            other => debug_assert!(false, "{other:?} is not applied"),
+        }
     }
 
     /// Returns the time when [`Leases::handle_timeout`] must be called.
     pub fn next_deadline(&self) -> Option<Time> {
-        let table = &self.schedule.table;
-        let claimants = table
-            .claimants()
-            .next_deadline()
-            .into_iter()
-            .chain(self.schedule.timers.next_deadline());
-        claimants
-            .chain(self.granter.next_deadline())
-            .chain(self.idle.next_deadline(&self.schedule))
-            .min()
+        let Schedule { table, timers, .. } = &self.schedule;
+        let own = [timers.next_deadline(), self.next_round, self.reviewer.next_deadline()];
+        own.into_iter().chain([table.claimants.next_deadline()]).flatten().min()
     }
 
     /// Performs all actions that are due.
     pub fn handle_timeout(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        self.idle.skip_checks(&self.schedule, now);
-        let due = self.schedule.table.claimants().due(now);
-        let is_silent = |claimant_id: &ClaimantId| {
-            let claimant = self.schedule.table.claimant(*claimant_id);
-            // A quiet machine has no other deadlines of claimants.
-            claimant.is_some_and(|it| {
-                self.schedule.table.claimants().is_quiet
-                    || it.last_received + limits::CLAIM_TIMEOUT <= now
-            })
-        };
-        let (silent, quiet): (Vec<ClaimantId>, Vec<ClaimantId>) =
-            due.into_iter().partition(is_silent);
-        for claimant_id in silent {
-            self.evict(now, claimant_id, (Loss::Silent, "it stopped responding"), effects);
-        }
-        for claimant_id in quiet {
-            let last_sent =
-                self.schedule.table.claimant(claimant_id).map(|claimant| claimant.last_sent);
-            if last_sent.is_some_and(|last_sent| last_sent + limits::HEARTBEAT <= now) {
-                self.schedule.table.send(now, claimant_id, FromRequester::Alive, effects);
-            }
-        }
-        while let Some(timer) = self.schedule.timers.pop_due(now) {
-            self.idle.invalidate();
+        let s = &mut self.schedule;
+        s.now = now;
+        let mut has_changed = receive::on_silence(s);
+        while let Some(timer) = s.timers.pop_due(now) {
+            has_changed = true;
             match timer {
-                Timer::Absence(run) => self.on_absence_due(now, run, effects),
-                Timer::Confirmation(run) => self.schedule.on_confirmation_due(now, run, effects),
-                Timer::Starved(lease) => self.schedule.on_starved_due(now, lease, effects),
-                Timer::Probe(lease) => self.schedule.on_probe_due(now, lease, effects),
-                Timer::Room => {}
+                Timer::Absence(run) => resumption::on_due(s, run),
+                Timer::Confirmation(run) => confirmation::on_due(s, run),
+                Timer::Starved(lease) => starvation::on_due(s, lease),
+                Timer::Trial(lease) => review::on_trial_due(s, lease),
+                Timer::Rested(machine) => s.update_standing(machine),
             }
         }
-        self.assign(now, effects);
-        self.idle.handle_timeout(&mut self.schedule, now, effects);
-        self.schedule.check_invariants();
+        if has_changed || self.next_round.is_some_and(|at| at <= now) {
+            self.assign();
+        }
+        if self.reviewer.next_deadline().is_some_and(|at| at <= now) {
+            let leased = self.schedule.counts.leased;
+            self.reviewer.review(&mut self.schedule, self.is_directed);
+            // A move leaves room behind.
+            if self.schedule.counts.leased > leased {
+                self.assign();
+            }
+        }
+        self.conclude(effects);
     }
 
-    fn assign(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        self.resume_deferred(now, effects);
-        self.granter.assign(&mut self.schedule, now, effects);
-        self.idle.plan_check(&self.schedule, now);
-        self.schedule.refresh(now);
-        self.schedule.check_openings(now);
-        self.schedule.check_doubts(now);
+    /// Gives all room to the tasks that should have it.
+    fn assign(&mut self) {
+        let s = &mut self.schedule;
+        s.refresh();
+        while ballots::resume_deferred(s) {
+            s.refresh();
+        }
+        s.refresh();
+        let round = Round::run(s, &mut *self.placement, self.is_directed);
+        s.refresh();
+        let is_open = !round.has_declined && s.latecomers.preferred_until(s.now).is_none();
+        let probation = self.probation.serve(s, is_open, self.is_directed);
+        self.next_round = round.retry.into_iter().chain(probation).min().filter(|_| s.ready() > 0);
+        self.reviewer.schedule(s);
+        s.check_invariants();
     }
 
-    fn on_ready(&mut self, now: Time, mut task: Task, effects: &mut Vec<Effect>) {
-        let run = task.run;
+    fn conclude(&mut self, effects: &mut Vec<Effect>) {
+        self.schedule.notify_idle();
+        self.schedule.table.claimants.update_deadlines();
+        effects.append(&mut self.schedule.effects);
+    }
+
+    fn on_ready(&mut self, mut task: Task) {
+        let (s, run) = (&mut self.schedule, task.run);
         let NextRun { wish, audience, session, is_final, is_command, .. } =
             std::mem::take(self.next.of(run));
         task.class.isolation = match (task.class.isolation, self.isolation) {
@@ -580,12 +611,12 @@ impl Leases {
             (demanded, accepted) => demanded.max(accepted),
         };
         task.is_final |= is_final;
-        task.is_command = is_command;
-        self.idle.count_thunk(&mut self.schedule, now);
-        session.into_iter().for_each(|session| self.schedule.record.classify(&mut task, session));
-        let queue_position = self.granter.next_position(&task, self.schedule.record.history());
-        self.schedule.add(Task { wish, session, queue_position, ..task }, audience);
-        self.schedule.adopt_orphan(now, run, effects);
-        self.granter.grant_near_inputs(&mut self.schedule, now, run, effects);
+        s.record.count_thunk(s.now, s.table.tasks().is_empty());
+        session.into_iter().for_each(|session| s.record.classify(&mut task, session));
+        let queue_position =
+            round::position(&mut *self.placement, &task, self.order, s.record.history());
+        self.order += 1;
+        s.add(Task { wish, session, queue_position, is_command, ..task }, audience);
+        resumption::adopt_orphan(s, run);
     }
 }

@@ -7,6 +7,7 @@
 //!    | <--  a transfer                    |   at once, on demand, or never: see `OutputPolicy`
 //! ```
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use super::Effect;
 use super::claimant::Claimant;
 use super::places::{Place, Places, Presence};
 use super::ready_queues::SharedInputs;
-use super::task::Task;
+use super::task::{InputPlaces, Task};
+use super::tuning::RIVALS;
 use crate::limits;
 use crate::name::{ThunkName, ValueName};
 use crate::peer::PeerId;
@@ -35,17 +37,6 @@ pub struct OutputCopy {
     pub thunk: Option<ThunkName>,
     /// Time when the copy began.
     pub since: Time,
-}
-
-/// The files that a thunk reads, by their places when it became ready.
-#[derive(Debug, Default)]
-pub(super) struct InputPlaces {
-    /// Outputs of other thunks that workers have.
-    pub(super) products: Vec<ValueName>,
-    /// Size of the products that this machine lacks.
-    pub(super) absent_bytes: u64,
-    /// Size of the large files and own outputs that only this thunk needs, and no worker has.
-    pub(super) upload_bytes: u64,
 }
 
 /// Tracks which machines have the outputs of recent runs, and decides which outputs stay on workers.
@@ -97,13 +88,18 @@ impl OutputCustody {
     }
 
     pub(super) fn input_places(&self, thunk: &Thunk, shared: &SharedInputs) -> InputPlaces {
-        let mut inputs = InputPlaces::default();
+        let (mut inputs, mut held) = (InputPlaces::default(), BTreeMap::<PeerId, u64>::new());
         for name in files(thunk) {
             let bytes = name.digest().length;
             let is_large = || bytes >= limits::LOCALITY_BYTES_MIN && !shared.is_shared(&name);
             match self.places.get(&name) {
                 Some(place) if !place.holders.is_empty() && bytes > 0 => {
                     inputs.products.push(name);
+                    inputs.product_bytes = inputs.product_bytes.saturating_add(bytes);
+                    for holder in &place.holders {
+                        let sum = held.entry(*holder).or_default();
+                        *sum = sum.saturating_add(bytes);
+                    }
                     let absent = if place.presence == Presence::Here { 0 } else { bytes };
                     inputs.absent_bytes = inputs.absent_bytes.saturating_add(absent);
                 }
@@ -111,19 +107,10 @@ impl OutputCustody {
                 _ => inputs.upload_bytes = inputs.upload_bytes.saturating_add(bytes),
             }
         }
+        inputs.holders = Vec::from_iter(held);
+        inputs.holders.sort_by_key(|(_, bytes)| Reverse(*bytes));
+        inputs.holders.truncate(RIVALS);
         inputs
-    }
-
-    /// Returns the size of a task's inputs that each worker has.
-    pub(super) fn held_bytes(&self, task: &Task) -> BTreeMap<PeerId, u64> {
-        let mut held: BTreeMap<PeerId, u64> = BTreeMap::new();
-        for name in &task.inputs.products {
-            for holder in self.places.get(name).into_iter().flat_map(|place| &place.holders) {
-                let bytes = held.entry(*holder).or_default();
-                *bytes = bytes.saturating_add(name.digest().length);
-            }
-        }
-        held
     }
 
     /// Returns true if a worker has failed with a task, perhaps because it cannot reach the holders
@@ -139,8 +126,7 @@ impl OutputCustody {
         if task.wish.outputs == OutputPolicy::Keep {
             return 0;
         }
-        let known = self.output_bytes.get(&task.program).copied();
-        known.unwrap_or_else(|| total_bytes(&task.inputs.products))
+        self.output_bytes.get(&task.program).copied().unwrap_or(task.inputs.product_bytes)
     }
 
     /// Returns the terms for a lease of a task, unless they are those of a plain lease.

@@ -97,13 +97,6 @@ impl OwnSlots {
         slots > 0 && busy.saturating_add(cores.min(slots)) <= slots
     }
 
-    pub(super) fn with_free_slots(&self) -> impl Iterator<Item = SessionId> {
-        self.sessions
-            .iter()
-            .filter(|(_, share)| share.busy < share.slots)
-            .map(|(session, _)| *session)
-    }
-
     /// Returns the number of cores that all sessions keep busy.
     pub(super) fn busy(&self) -> u32 {
         self.sessions.values().map(|share| share.busy).sum()

@@ -1,125 +1,118 @@
 //! Leases of new volunteers, which must not delay a build.
 //!
 //! Each result of a new volunteer runs again on a *checker*: a trusted member, or a proven volunteer of another ticket.
-//! The checker finishes one thunk either way, so that costs no throughput, unless the checks pile up. New volunteers
-//! therefore get only the last thunks of a queue, after all others were served, and only as many as the checkers can
-//! repeat at once. If nobody else works for a build, they are served like all claimants.
+//! The checker finishes one task either way, so that costs no throughput, unless the checks pile up. New volunteers
+//! therefore get only the last tasks of a queue, after all others were served, and only as many as the checkers can
+//! repeat at once. Those closest to their proof come first: one proven volunteer helps a build, and a thousand with
+//! one result each do not.
 
-use super::Effect;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
 use super::claimant::{Claimant, ClaimantId};
-use super::schedule::{FillTarget, Schedule};
-use crate::time::Time;
+use super::claimants::{Opening, Rank};
+use super::eligibility::{can_start, could_run};
+use super::schedule::Schedule;
+use super::tuning::NEWCOMERS_ALONE;
+use crate::limits;
+use crate::time::{Span, Time};
 use crate::wire::admission::Cohort;
 
-/// Progress of a new volunteer. Those without any result are served first, then those that are closest to their proof:
-/// one proven volunteer helps a build, and several half-proven ones do not.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Newcomer {
-    /// Number of confirmed results that it lacks; `None` if it has never returned a result.
-    pub(super) missing: Option<u32>,
-    /// True if it may get a lease while checkers are scarce.
-    pub(super) is_due: bool,
+#[derive(Default)]
+pub(super) struct Probation {
+    /// Time from which new volunteers get more, because nobody else claims public work.
+    alone_from: Option<Time>,
+    last_granted: Time,
+    /// New volunteers on which the driver may place runs, with the number of those.
+    pub(super) invited: BTreeMap<ClaimantId, u32>,
 }
 
-impl Schedule {
-    /// Returns true if a claimant is a volunteer that is not proven.
-    pub(super) fn is_new(&self, claimant: &Claimant) -> bool {
-        let volunteer = claimant.cohort.and(claimant.peer);
-        volunteer.is_some_and(|peer| !self.verifier.volunteers().is_proven(peer))
-    }
+/// Returns the new volunteers with an idle slot, in the order in which they are served.
+pub(super) fn newcomers(s: &Schedule) -> impl Iterator<Item = &Claimant> {
+    let first = Rank::first(Opening::Probation(0));
+    s.table.claimants.ranked(Bound::Included(first)).map(|(_, claimant)| claimant)
+}
 
-    pub(super) fn newcomer(&self, now: Time, claimant: &Claimant) -> Option<Newcomer> {
-        let ((peer, cohort), volunteers) =
-            (claimant.peer.zip(claimant.cohort)?, self.verifier.volunteers());
-        let missing =
-            volunteers.agreed(peer).map(|it| volunteers.probation(cohort).saturating_sub(it));
-        // The others that answer the same offer claim until its queue opens. A volunteer's first result shows whether
-        // its machine works at all.
-        let is_due =
-            claimant.queue_opens <= now && (missing.is_some() || claimant.leases.is_empty());
-        Some(Newcomer { missing, is_due })
-    }
+/// Returns the slots of trusted members that could check the next public task.
+fn trusted_slots(s: &Schedule) -> usize {
+    let task = s.table.queues().last(true).next().and_then(|run| s.table.task(run));
+    let own = task.zip(s.table.claimants.of(None)).filter(|(task, own)| could_run(s, task, own));
+    let own = own.map_or(0, |(task, own)| s.table.slots_for(task, own));
+    own as usize + s.table.claimants.checkers(None).1
+}
 
-    /// Serves the new volunteers, after all others. If the driver places all runs, it only invites them. Returns the
-    /// time from which they are served like all claimants.
-    pub(super) fn grant_probation(
+impl Probation {
+    /// Serves the new volunteers, if the queues are open to them. If the driver places all runs, it only invites them. Returns the time at which they
+    /// may get more, even if nothing happens.
+    pub(super) fn serve(
         &mut self,
-        now: Time,
+        s: &mut Schedule,
+        is_open: bool,
         is_directed: bool,
-        effects: &mut Vec<Effect>,
     ) -> Option<Time> {
-        self.refresh(now);
         self.invited.clear();
-        let oldest = self.openings.has_newcomers().then(|| self.verifier.first_public()).flatten();
-        oldest.into_iter().for_each(|run| self.take_census(now, run));
-        let unlimited = self.verifier.set_unserved(now, oldest.map(|_| self.census.is_empty()));
-        let is_unlimited = unlimited.is_some_and(|from| from <= now);
-        oldest?;
-        self.verifier.admit_newcomers(true);
-        let (mut leases, mut last) = (self.census.leases, None);
-        while (is_unlimited || self.spare_checkers(None, leases) > 0)
-            && self.has_first_runs(is_directed)
-            && let Some((missing, id)) = match is_unlimited {
-                true => self.openings.next_newcomer(last),
-                false => self
-                    .openings
-                    .next_due_newcomer(last, |it| self.spare_checkers(Some(it), leases) > 0),
+        newcomers(s).next().filter(|_| is_open).and(s.table.queues().last(true).next())?;
+        let trusted = trusted_slots(s);
+        // A proven volunteer may be about to claim.
+        let wait = || match s.verifier.volunteers().has_proven() {
+            true => s.now + limits::PROVEN_AWAITED,
+            false => s.now,
+        };
+        let is_alone = trusted + s.table.claimants.checkers(None).0 == 0;
+        self.alone_from = is_alone.then(|| self.alone_from.unwrap_or_else(wait));
+        if let Some(from) = self.alone_from.filter(|from| s.now < *from) {
+            return Some(from);
+        }
+        if s.table.claimants.unproven_leases == 0 {
+            self.last_granted = s.now;
+        }
+        // Volunteers that never answer must not keep the others out.
+        let periods = 1 + (s.now - self.last_granted).us() / limits::HEALTHY_RUN_TIME.us();
+        let mut retry = self.last_granted + limits::HEALTHY_RUN_TIME.saturating_mul(periods);
+        let least = if is_alone { NEWCOMERS_ALONE } else { 1 }.max(s.check_slots as usize);
+        let trusted = if trusted == 0 { least } else { trusted };
+        let mut leases = s.table.claimants.unproven_leases;
+        let spare = |s: &Schedule, cohort: Option<Cohort>, leases: usize| {
+            let ((all, members), same) =
+                (s.table.claimants.checkers(None), s.table.claimants.checkers(cohort).1);
+            let checkers = trusted + all - members - if cohort.is_some() { same } else { 0 };
+            let free = (2 * checkers).saturating_sub(s.verifier.volunteers().waiting());
+            checkers.min(free).saturating_mul(periods as usize).saturating_sub(leases)
+        };
+        let mut from = Bound::Included(Rank::first(Opening::Probation(0)));
+        while spare(s, None, leases) > 0 && has_first_runs(s, is_directed) {
+            let has_spare = |(_, it): &(Rank, &Claimant)| spare(s, it.cohort, leases) > 0;
+            let Some((rank, to)) = s.table.claimants.ranked(from).find(has_spare) else { break };
+            from = Bound::Excluded(rank);
+            if s.now < to.wave_end && !is_alone {
+                retry = retry.min(to.wave_end);
+                continue;
             }
-        {
-            last = Some((missing, id));
-            let cohort = self.table.claimant(id).and_then(|it| it.cohort);
-            let leases_max = match (is_unlimited, missing) {
-                (true, _) => usize::MAX,
-                (false, None) => self.spare_checkers(cohort, leases).min(1),
-                (false, Some(_)) => self.spare_checkers(cohort, leases),
-            };
-            leases += match is_directed {
-                true => self.invite(now, id, leases_max),
-                false => self.grant_last(now, id, leases_max, effects),
-            };
+            let most = spare(s, to.cohort, leases).min(to.idle() as usize);
+            if !is_directed {
+                let granted = (0..most).map_while(|_| grant_last(s, rank.id)).count();
+                leases += granted;
+                self.last_granted = if granted > 0 { s.now } else { self.last_granted };
+            } else if to.peer.is_some_and(|it| s.verifier.volunteers().is_blameless(it)) {
+                self.invited.insert(to.id, most as u32);
+                leases += most;
+            }
         }
-        self.verifier.admit_newcomers(is_unlimited);
-        unlimited.filter(|_| !is_unlimited && self.table.queues().public_len() > 0)
+        Some(retry.max(s.now + Span::from_us(1)))
     }
+}
 
-    /// Returns the number of further leases that the checkers can repeat for a ticket, or at best for any.
-    fn spare_checkers(&self, cohort: Option<Cohort>, leases: usize) -> usize {
-        let checkers = self.census.checkers(cohort, self.check_slots);
-        let waiting = self.verifier.volunteers().waiting();
-        checkers.min((2 * checkers).saturating_sub(waiting)).saturating_sub(leases)
-    }
+/// Returns true if a new volunteer may find a task that is no replica and waits for no worker.
+fn has_first_runs(s: &Schedule, is_directed: bool) -> bool {
+    let is_first = |run| !s.verifier.has_ballots(run) && s.absences.awaits(run).is_none();
+    s.table.queues().last(true).any(|run| is_directed || is_first(run))
+}
 
-    /// Returns true if a new volunteer may find a thunk that is no replica and waits for no worker.
-    fn has_first_runs(&self, is_directed: bool) -> bool {
-        let is_first =
-            |run| !self.verifier.has_ballots(run) && self.resumption.awaits(run).is_none();
-        let queues = self.table.queues();
-        if is_directed { queues.public_len() > 0 } else { queues.last_public().any(is_first) }
-    }
-
-    /// Leases the last thunks of the queues to a new volunteer, and returns their number.
-    fn grant_last(
-        &mut self,
-        now: Time,
-        id: ClaimantId,
-        leases_max: usize,
-        effects: &mut Vec<Effect>,
-    ) -> usize {
-        let mut leases = 0;
-        while leases < leases_max && self.free_cores(now, id, FillTarget::Slots).is_some() {
-            let last = self.table.queues().last_public().find(|it| self.can_start(now, *it, id));
-            let Some(run) = last else { break };
-            self.grant(now, run, id, effects);
-            leases += 1;
-        }
-        leases
-    }
-
-    /// Lets the driver place runs on a new volunteer, and returns their number.
-    fn invite(&mut self, now: Time, id: ClaimantId, leases_max: usize) -> usize {
-        let free = self.free_cores(now, id, FillTarget::Slots).filter(|_| self.takes_any_run(id));
-        let leases = leases_max.min(free.map_or(0, |(room, _)| room as usize));
-        self.invited.extend((leases > 0).then_some((id, leases as u32)));
-        leases
-    }
+/// Leases the least urgent task that a new volunteer may get.
+fn grant_last(s: &mut Schedule, id: ClaimantId) -> Option<()> {
+    let to = s.table.claimants.get(id)?;
+    let mut tasks = s.table.queues().last(true).filter_map(|run| s.table.task(run));
+    let run = tasks.find(|task| can_start(s, task, to))?.run;
+    drop(tasks);
+    s.grant(run, id).map(drop)
 }

@@ -26,10 +26,10 @@ impl Leases {
     pub fn unleased_thunks(&self) -> (BTreeMap<ResourceClass, u32>, BTreeSet<ValueName>) {
         let mut counts = self.schedule.table.queues().counts();
         if self.schedule.ready() == 0 {
-            if self.schedule.resumption.is_crowded() {
+            if self.schedule.absences.is_crowded() {
                 counts = BTreeMap::from([(ResourceClass::AWAITED, 1)]);
             }
-            for (class, count) in self.idle.overdue() {
+            for (class, count) in &self.reviewer.wanted {
                 *counts.entry(*class).or_default() += count;
             }
         }
@@ -41,7 +41,7 @@ impl Leases {
 
     /// Returns the number of leases that further slots of this machine would take over.
     pub(crate) fn in_transfer(&self) -> u32 {
-        self.idle.in_transfer()
+        self.reviewer.in_transfer
     }
 
     /// Returns the thunk of a lease that a worker has.
@@ -53,12 +53,8 @@ impl Leases {
 
     /// Returns the trusted claimants that have a value, as far as known: sources for a lease.
     pub fn peers_with_value(&self, name: &ValueName) -> impl Iterator<Item = PeerId> {
-        let with_value = self
-            .schedule
-            .table
-            .claimants()
-            .values()
-            .filter(|claimant| claimant.holds.contains(name));
+        let with_value =
+            self.schedule.table.claimants.values().filter(|claimant| claimant.holds.contains(name));
         with_value.filter(|claimant| claimant.cohort.is_none()).filter_map(|claimant| claimant.peer)
     }
 
@@ -75,7 +71,7 @@ impl Leases {
     /// Returns each connected worker, with its number of leases, their cores, and the slots in its
     /// window.
     pub fn claimants(&self) -> impl Iterator<Item = (PeerId, usize, u32, u32)> {
-        self.schedule.table.claimants().values().filter_map(|claimant| {
+        self.schedule.table.claimants.values().filter_map(|claimant| {
             let Claimant { peer, leases, cores, window, .. } = claimant;
             peer.map(|peer| (peer, leases.len(), *cores, window.slots))
         })
@@ -83,12 +79,12 @@ impl Leases {
 
     /// Returns the counters.
     pub fn counts(&self) -> LeaseCounters {
-        self.idle.counts(&self.schedule.table)
+        self.schedule.counts
     }
 
     /// Returns the reputation of all peers.
     pub fn scores(&self) -> &Reputations {
-        self.schedule.record.reputations()
+        &self.schedule.record.reputations
     }
 
     /// Returns the run times of this and earlier builds.
@@ -108,7 +104,12 @@ impl Leases {
 
     /// Returns the number of workers that have claimed from this requester.
     pub fn workers(&self) -> u32 {
-        self.schedule.table.claimants().workers()
+        self.schedule.table.claimants.workers()
+    }
+
+    /// Returns true if a lease is active, or its result is pending.
+    pub fn has_lease(&self, lease: LeaseId) -> bool {
+        self.schedule.table.lease(lease).is_some()
     }
 
     /// Returns true if a volunteer has this lease.
@@ -133,7 +134,7 @@ impl Leases {
         });
         let tasks = self.schedule.table.tasks().values().take(SAMPLE);
         let classes = BTreeSet::from_iter(tasks.map(|task| task.class));
-        let members = self.schedule.table.claimants().values().filter(|claimant| {
+        let members = self.schedule.table.claimants.values().filter(|claimant| {
             classes.is_empty() || classes.iter().any(|class| class.fits(&claimant.capabilities))
         });
         Backlog {

@@ -59,10 +59,6 @@ impl ReadyQueues {
         self.queues.get(&class).is_some_and(|queue| queue.contains(&position))
     }
 
-    pub(super) fn has_thunks_of(&self, session: SessionId) -> bool {
-        self.by_session.contains_key(&Some(session))
-    }
-
     pub(super) fn public_len(&self) -> usize {
         self.public.values().map(BTreeSet::len).sum()
     }
@@ -124,16 +120,19 @@ impl ReadyQueues {
         BTreeSet::from_iter(ranked).into_iter().take(max).map(|(_, (_, _, run))| *run)
     }
 
-    /// Returns some thunks of each class that volunteers may lease, the least urgent first.
-    pub(super) fn last_public(&self) -> impl Iterator<Item = RunId> {
-        let last = self.public.values().flat_map(|queue| queue.iter().rev().take(SEARCHED_MAX));
-        last.map(|(_, _, run)| *run)
+    /// Returns some thunks of each class, the least urgent first: of all, or of those that volunteers may lease.
+    pub(super) fn last(&self, is_public: bool) -> impl Iterator<Item = RunId> {
+        let queues = if is_public { &self.public } else { &self.queues };
+        queues
+            .values()
+            .flat_map(|queue| queue.iter().rev().take(SEARCHED_MAX))
+            .map(|(_, _, run)| *run)
     }
 
     /// Returns all thunks that a search for a volunteer may examine.
     pub(super) fn searched_for_volunteers(&self) -> impl Iterator<Item = RunId> {
         let first = self.public.values().flat_map(|queue| queue.iter().take(SEARCHED_MAX));
-        self.last_public().chain(first.map(|(_, _, run)| *run))
+        self.last(true).chain(first.map(|(_, _, run)| *run))
     }
 
     /// Returns the first [`limits::LEASE_CHOICE`] thunks that the machine can run and that `wanted`

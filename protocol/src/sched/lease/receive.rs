@@ -1,223 +1,187 @@
-//! Messages from claimants, and their effects.
+//! Messages from claimants, and their silence.
 
 use std::collections::BTreeSet;
 
+use super::Effect;
+use super::absences::Loss;
 use super::claimant::{Claimant, ClaimantId};
-use super::resumption::Loss;
-use super::starvation::RESERVE_WAIT;
-use super::task::ActiveLease;
-use super::timers::Timer;
-use super::{Effect, Leases};
+use super::failures::{evict, evict_for, fail, lose_lease};
+use super::schedule::Schedule;
+use super::{results, resumption, starvation};
 use crate::limits;
 use crate::peer::{PeerId, StreamId};
+use crate::sched::force::Failure;
 use crate::sched::reputation::Trust;
-use crate::time::{Span, Time};
+use crate::time::Span;
 use crate::wire::admission::Grant;
 use crate::wire::claim::{
-    FromRequester, FromWorker, KeptOutputs, LeaseId, Open, Progress, Receipt, Window, keeper_mark,
+    FromRequester, FromWorker, LeaseFailure, LeaseId, Open, Progress, Receipt, Window, keeper_mark,
     no_commands_mark, progress_mark,
 };
 
 /// Interval at which the workers claim again that a full requester has refused.
 const RETURN_INTERVAL: Span = Span::from_ms(200);
 
-impl Leases {
-    pub(super) fn on_opened(
-        &mut self,
-        now: Time,
-        stream: StreamId,
-        (peer, grant): (PeerId, Option<Grant>),
-        open: Open,
-        effects: &mut Vec<Effect>,
-    ) {
-        if let Some(claimant_id) = self.schedule.table.claimants().of_peer(peer) {
-            // The peer knows best whether its older stream is alive.
-            self.evict(now, claimant_id, (Loss::Closed, "it opened another stream"), effects);
-        }
-        self.schedule.record_contact(now);
-        let wait = match self.schedule.record.reputations().trust(now, Some(peer)) {
-            Trust::Nothing(until) => until - now,
-            // Thousands may be refused, and few places become free, so they return one after the other.
-            _ if self.schedule.table.claimants().len() > limits::CLAIMANTS => {
-                let wait = self.last_return + RETURN_INTERVAL - now;
-                let wait = wait.clamp(limits::BACKOFF_MAX, limits::CLAIM_RETRY_MAX);
-                self.last_return = now + wait;
-                wait
-            }
-            _ => {
-                let mut claimant = Claimant::new(now, Some(peer), open.capabilities, open.window);
-                if let Some(grant) = grant {
-                    (claimant.cohort, claimant.name) = (grant.cohort(), grant.name);
-                }
-                // Nobody fetches from a volunteer, which would show it the names of other objects.
-                let can_keep = claimant.cohort.is_none() && open.holds.contains(&keeper_mark());
-                if can_keep {
-                    self.schedule.custody.add_keeper(peer);
-                }
-                if open.holds.contains(&progress_mark()) {
-                    (claimant.is_current, claimant.resumes) = (true, claimant.cohort.is_none());
-                    let request = FromRequester::Report { resumes: claimant.resumes };
-                    effects.push(Effect::Send(stream, request));
-                }
-                claimant.runs_commands = !open.holds.contains(&no_commands_mark());
-                claimant.speed = self.schedule.record.history().speed(Some(peer));
-                open.holds.into_iter().for_each(|name| claimant.holds.insert(name));
-                self.schedule.table.claimants_mut().insert(stream, claimant);
-                return;
-            }
-        };
+pub(super) fn on_opened(
+    s: &mut Schedule,
+    (stream, peer): (StreamId, PeerId),
+    grant: Option<Grant>,
+    open: Open,
+) {
+    if let Some(id) = s.table.claimants.of(Some(peer)).map(|it| it.id) {
+        // The peer knows best whether its older stream is alive.
+        evict(s, id, Loss::Closed, "it opened another stream");
+    }
+    resumption::record_contact(s);
+    if let Some(wait) = refusal(s, peer) {
         let wait_ms = u32::try_from(wait.us().div_ceil(1000)).unwrap_or(u32::MAX);
-        effects.push(Effect::Send(stream, FromRequester::Refuse(wait_ms)));
-        effects.push(Effect::Close(stream));
+        s.effects.push(Effect::Send(stream, FromRequester::Refuse(wait_ms)));
+        return s.effects.push(Effect::Close(stream));
     }
+    let mut claimant = Claimant::new(s.now, Some((stream, peer)), open.capabilities, open.window);
+    if let Some(grant) = grant {
+        (claimant.cohort, claimant.name) = (grant.cohort(), grant.name);
+    }
+    let is_trusted = claimant.cohort.is_none();
+    // Nobody fetches from a volunteer, which would show it the names of other objects.
+    if is_trusted && open.holds.contains(&keeper_mark()) {
+        s.custody.add_keeper(peer);
+    }
+    if open.holds.contains(&progress_mark()) {
+        (claimant.is_current, claimant.resumes) = (true, is_trusted);
+        s.effects.push(Effect::Send(stream, FromRequester::Report { resumes: is_trusted }));
+    }
+    claimant.runs_commands = !open.holds.contains(&no_commands_mark());
+    open.holds.into_iter().for_each(|name| claimant.holds.insert(name, true));
+    s.record.hear(&claimant);
+    claimant.wave_end =
+        s.latecomers.on_claim(s.now, is_trusted.then_some(peer), s.record.history());
+    s.table.claimants.insert(claimant);
+    s.update_standing(Some(peer));
+}
 
-    pub(super) fn on_received(
-        &mut self,
-        now: Time,
-        stream: StreamId,
-        message: FromWorker,
-        effects: &mut Vec<Effect>,
-    ) {
-        let claimant_id = ClaimantId::Stream(stream);
-        let Some(claimant) = self.schedule.table.claimant_mut(claimant_id) else { return };
-        claimant.last_received = now;
-        match message {
-            FromWorker::Open(_) => {
-                self.evict_for(now, claimant_id, "it opened a stream twice", effects)
-            }
-            FromWorker::Window(window) => {
-                claimant.is_notified = false;
-                if claimant.window.slots == 0 && claimant.reserve > 0 {
-                    claimant.relieves_from = now + limits::STARVED_MIN;
-                }
-                claimant.window = window;
-            }
-            FromWorker::Started(lease) => {
-                if let Some(granted) = self.schedule.table.lease_mut(lease)
-                    && granted.claimant == claimant_id
-                {
-                    granted.started.get_or_insert(now);
-                    granted.listed = now;
-                }
-            }
-            FromWorker::Heartbeat(leases) => self.on_heartbeat(now, claimant_id, &leases, effects),
-            FromWorker::Receipt(receipt) => self.on_receipt(now, claimant_id, *receipt, effects),
-            FromWorker::Kept(lease, kept) => self.on_kept(claimant_id, lease, kept),
-            FromWorker::HandBack(leases) => self.on_hand_back(now, claimant_id, &leases, effects),
-            FromWorker::Progress(Progress { reserve, starved, orphans }) => {
-                let (resumer, reserve_opens) =
-                    (claimant.peer.filter(|_| claimant.resumes), claimant.opened + RESERVE_WAIT);
-                if std::mem::replace(&mut claimant.reserve, reserve) == 0 && reserve > 0 {
-                    self.schedule.timers.set(reserve_opens.max(now), Timer::Room);
-                }
-                self.schedule.on_starved(now, claimant_id, &starved, effects);
-                if let Some(peer) = resumer {
-                    self.on_orphans(now, (claimant_id, peer), orphans, effects);
-                }
-            }
-        }
+/// Returns the time after which a worker may claim again, if it is refused.
+fn refusal(s: &mut Schedule, peer: PeerId) -> Option<Span> {
+    if let Trust::Nothing(until) = s.record.reputations.trust(s.now, Some(peer)) {
+        return Some(until - s.now);
     }
+    // Thousands may be refused, and few places become free, so they return one after the other.
+    (s.table.claimants.workers() as usize >= limits::CLAIMANTS).then(|| {
+        let wait = s.last_return + RETURN_INTERVAL - s.now;
+        s.last_return = s.now + wait.clamp(limits::BACKOFF_MAX, limits::CLAIM_RETRY_MAX);
+        s.last_return - s.now
+    })
+}
 
-    fn on_kept(&mut self, claimant_id: ClaimantId, lease: LeaseId, kept: KeptOutputs) {
-        let table = &mut self.schedule.table;
-        let open =
-            table.lease(lease).filter(|it| it.claimant == claimant_id && it.pending.is_none());
-        let task = open.and_then(|granted| table.task(granted.run));
-        if task.is_some_and(|it| kept.len() <= it.thunk.spec().outputs.len())
-            && let Some(granted) = table.lease_mut(lease)
-        {
-            granted.kept = kept;
+pub(super) fn on_message(s: &mut Schedule, from: ClaimantId, message: FromWorker) {
+    let (now, Some(claimant)) = (s.now, s.table.claimants.get_mut(from)) else { return };
+    claimant.last_received = now;
+    match message {
+        FromWorker::Open(_) => evict_for(s, from, "it opened a stream twice"),
+        FromWorker::Window(window) => {
+            if claimant.window.slots == 0 && claimant.reserve > 0 {
+                claimant.relieves_from = now + limits::STARVED_MIN;
+            }
+            (claimant.window, claimant.is_notified) = (window, false);
         }
-    }
-
-    fn on_hand_back(
-        &mut self,
-        now: Time,
-        claimant_id: ClaimantId,
-        leases: &BTreeSet<LeaseId>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let is_pending = |claimant: &Claimant| {
-            leases.iter().any(|lease| {
-                claimant.leases.contains(lease) && self.schedule.table.is_pending(*lease)
-            })
-        };
-        if self.schedule.table.claimant(claimant_id).is_some_and(is_pending) {
-            return self.evict_for(
-                now,
-                claimant_id,
-                "it handed back a lease that it had answered",
-                effects,
-            );
-        }
-        let Some(claimant) = self.schedule.table.claimant_mut(claimant_id) else { return };
-        // Several may arrive for one window, because leases in flight are handed back one by one.
-        let had_asked = std::mem::take(&mut claimant.window) != Window::default();
-        let had_asked = std::mem::take(&mut claimant.reserve) > 0 || had_asked;
-        let peer = claimant.peer;
-        let taken: Vec<ActiveLease> = leases
-            .iter()
-            .filter_map(|lease| self.schedule.table.remove_lease(claimant_id, *lease))
-            .collect();
-        if had_asked && !taken.is_empty() {
-            self.schedule.record.reputations_mut().record_hand_back(now, peer);
-        }
-        for granted in taken {
-            self.schedule.table.requeue(granted.run, peer, "it handed the lease back", effects);
-        }
-    }
-
-    /// Expires leases that the claimant has not listed for too long.
-    fn on_heartbeat(
-        &mut self,
-        now: Time,
-        claimant_id: ClaimantId,
-        listed: &BTreeSet<LeaseId>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(claimant) = self.schedule.table.claimant(claimant_id) else { return };
-        let (peer, mut expired) = (claimant.peer, BTreeSet::new());
-        for lease in claimant.leases.clone() {
-            let Some(granted) = self.schedule.table.lease_mut(lease) else { continue };
-            // The worker has done its part of a lease whose result is being checked.
-            if listed.contains(&lease) || granted.pending.is_some() {
-                granted.listed = now;
-            } else if granted.listed + limits::CLAIM_TIMEOUT <= now {
-                expired.insert(lease);
+        FromWorker::Started(id) => _ = s.table.start_lease(now, from, id),
+        FromWorker::Heartbeat(listed) => drop(on_heartbeat(s, from, &listed)),
+        FromWorker::Receipt(receipt) => on_receipt(s, from, *receipt),
+        FromWorker::Kept(id, kept) => {
+            let is_valid = s.table.parties(id).is_some_and(|(lease, task, holder)| {
+                holder.id == from
+                    && lease.pending.is_none()
+                    && kept.len() <= task.thunk.spec().outputs.len()
+            });
+            if let Some(lease) = s.table.lease_mut(id).filter(|_| is_valid) {
+                lease.kept = kept;
             }
         }
-        if expired.is_empty() {
-            return;
-        }
-        self.schedule.table.send(now, claimant_id, FromRequester::Cancel(expired.clone()), effects);
-        for lease in expired {
-            if let Some(granted) = self.schedule.table.remove_lease(claimant_id, lease) {
-                self.lose_lease(now, granted.run, peer, "its lease expired", effects);
+        FromWorker::HandBack(leases) => on_hand_back(s, from, &leases),
+        FromWorker::Progress(Progress { reserve, starved, orphans }) => {
+            let resumer = claimant.peer.filter(|_| claimant.resumes);
+            claimant.reserve = reserve;
+            starvation::on_starved(s, from, &starved);
+            if let Some(peer) = resumer {
+                resumption::on_orphans(s, (from, peer), orphans);
             }
         }
     }
+}
 
-    fn on_receipt(
-        &mut self,
-        now: Time,
-        claimant_id: ClaimantId,
-        receipt: Receipt,
-        effects: &mut Vec<Effect>,
-    ) {
-        let lease = receipt.lease;
-        if self.schedule.table.lease(lease).is_none_or(|granted| granted.claimant != claimant_id) {
-            return self.schedule.table.count_unexpected_receipt(lease, effects);
-        }
-        if self.schedule.table.is_pending(lease) {
-            return self.evict_for(now, claimant_id, "it answered a lease twice", effects);
-        }
-        match receipt.end {
-            Ok(signed) => self.check_result(now, lease, signed, receipt.timeline, effects),
-            Err(failure) => {
-                let peer =
-                    self.schedule.table.claimant(claimant_id).and_then(|claimant| claimant.peer);
-                self.fail(now, peer, lease, failure, effects);
-            }
+fn on_hand_back(s: &mut Schedule, from: ClaimantId, leases: &BTreeSet<LeaseId>) {
+    let mut held = leases.iter().filter_map(|id| s.table.lease(*id));
+    if held.any(|it| it.claimant == from && it.pending.is_some()) {
+        return evict_for(s, from, "it handed back a lease that it had answered");
+    }
+    let Some(claimant) = s.table.claimants.get_mut(from) else { return };
+    // Several may arrive for one window, because leases in flight are handed back one by one.
+    let had_asked = std::mem::take(&mut claimant.window) != Window::default();
+    let (had_asked, peer) = (std::mem::take(&mut claimant.reserve) > 0 || had_asked, claimant.peer);
+    let taken = Vec::from_iter(leases.iter().filter_map(|id| s.table.remove_lease_of(from, *id)));
+    if had_asked && !taken.is_empty() {
+        s.record.reputations.record_hand_back(s.now, peer);
+    }
+    taken.into_iter().for_each(|lease| s.requeue(lease.run, peer, "it handed the lease back"));
+}
+
+/// Expires the leases that a claimant has not listed for too long. Returns false if there are none.
+pub(super) fn on_heartbeat(s: &mut Schedule, from: ClaimantId, listed: &BTreeSet<LeaseId>) -> bool {
+    let Some(claimant) = s.table.claimants.get_mut(from) else { return false };
+    claimant.last_received = s.now;
+    let (peer, mut expired) = (claimant.peer, BTreeSet::new());
+    for id in claimant.leases.clone() {
+        let Some(lease) = s.table.lease_mut(id) else { continue };
+        // The worker has done its part of a lease whose result is being checked.
+        if listed.contains(&id) || lease.pending.is_some() {
+            lease.listed = s.now;
+        } else if lease.listed + limits::CLAIM_TIMEOUT <= s.now {
+            expired.insert(id);
         }
     }
+    if expired.is_empty() {
+        return false;
+    }
+    s.send(from, FromRequester::Cancel(expired.clone()));
+    for id in expired {
+        if let Some(lease) = s.table.remove_lease(id) {
+            lose_lease(s, lease.run, peer, "its lease expired");
+        }
+    }
+    true
+}
+
+fn on_receipt(
+    s: &mut Schedule,
+    from: ClaimantId,
+    Receipt { lease: id, end, timeline, .. }: Receipt,
+) {
+    let Some((lease, _, holder)) = s.table.parties(id).filter(|(.., holder)| holder.id == from)
+    else {
+        return s.count_unexpected_receipt(id);
+    };
+    match end {
+        _ if lease.pending.is_some() => evict_for(s, from, "it answered a lease twice"),
+        Ok(signed) => results::check_result(s, id, signed, timeline),
+        Err(LeaseFailure { class, reason }) => {
+            fail(s, id, holder.peer, Failure { class, reason: reason.into() })
+        }
+    }
+}
+
+/// Evicts the claimants that have been silent for too long, and shows the others that this machine is alive. Returns
+/// false if none was evicted.
+pub(super) fn on_silence(s: &mut Schedule) -> bool {
+    let mut has_evicted = false;
+    for id in s.table.claimants.due(s.now) {
+        let Some(claimant) = s.table.claimants.get(id) else { continue };
+        // A quiet machine has no other deadlines of claimants.
+        if s.table.claimants.is_quiet || claimant.last_received + limits::CLAIM_TIMEOUT <= s.now {
+            evict(s, id, Loss::Silent, "it stopped responding");
+            has_evicted = true;
+        } else if claimant.last_sent + limits::HEARTBEAT <= s.now {
+            s.send(id, FromRequester::Alive);
+        }
+    }
+    has_evicted
 }

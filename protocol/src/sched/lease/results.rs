@@ -1,165 +1,160 @@
-//! Leases that end with a result: its outputs are fetched, it is verified, and it ends its run.
+//! Leases that end with a result: its outputs are fetched, it ends its run, and the requester learns from it.
 
 use std::sync::Arc;
 
 use super::claimant::ClaimantId;
+use super::confirmation::accepts_result;
+use super::failures::fail;
 use super::schedule::Schedule;
 use super::task::ActiveLease;
-use super::{Effect, LeaseEvent, Leases, PendingResult};
+use super::{Effect, LeaseEvent, PendingResult};
 use crate::graph::Outputs;
+use crate::limits;
 use crate::peer::PeerId;
-use crate::sched::force::{Failure, FailureClass};
+use crate::sched::force::Failure;
 use crate::thunk::Reduction;
-use crate::time::{Span, Time};
-use crate::wire::claim::{LeaseFailure, LeaseId, SignedReduction, Timeline};
+use crate::time::Span;
+use crate::wire::claim::{LeaseId, SignedReduction, Timeline};
 
-impl Leases {
-    /// Requests the outputs of a successful lease, which counts only when they have been fetched
-    /// and checked.
-    pub(super) fn check_result(
-        &mut self,
-        now: Time,
-        lease: LeaseId,
-        signed: SignedReduction,
-        timeline: Timeline,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Schedule { table, custody, .. } = &mut self.schedule;
-        let Some(granted) = table.lease(lease) else { return };
-        let Some(task) = table.task(granted.run) else { return };
-        let Some(claimant) = table.claimant(granted.claimant) else { return };
-        let Some(peer) = claimant.peer else { return };
-        if !task.is_answered_by(&signed) {
-            let what = "its receipt is for another thunk";
-            effects.push(Effect::Event(LeaseEvent::Misbehaved(peer, what)));
-            let reason = "its receipt does not match the thunk".to_owned();
-            let failure = LeaseFailure { class: FailureClass::Machine, reason };
-            return self.fail(now, Some(peer), lease, failure, effects);
-        }
-        effects.push(Effect::FetchOutputs(Box::new(PendingResult {
-            lease,
-            peer,
-            thunk: Arc::clone(&task.thunk),
-            reduction: signed.reduction.clone(),
-            granted: granted.at,
-            timeline,
-        })));
-        let can_run_here = table.own_slots(task) > 0;
-        let kept =
-            custody.accept_kept(task, claimant, (&signed.reduction, &granted.kept), can_run_here);
-        let is_timed = timeline.ended > Span::ZERO && !granted.is_disturbed;
-        let ended = if is_timed { (granted.at + timeline.ended).min(now) } else { now };
-        let upload_bytes = task.inputs.upload_bytes;
-        if is_timed && let Some(line) = table.claimants_mut().line_mut(peer) {
-            line.record_round_trip(now - ended);
-            line.record_upload(upload_bytes, timeline.fetched);
-        }
-        let Some(granted) = table.lease_mut(lease) else { return };
-        granted.wall_time = signed.reduction.usage.wall_time;
-        granted.pending = Some((peer, signed));
-        granted.kept = kept;
-        granted.ended = Some(ended);
-        granted.starved_since = None;
-        if is_timed {
-            // The message of its start has been on its way, and that of its end may have been longer.
-            granted.started = Some((granted.at + timeline.started).min(ended));
+/// Requests the outputs of a successful lease, which counts only when they have been fetched and checked.
+pub(super) fn check_result(
+    s: &mut Schedule,
+    id: LeaseId,
+    signed: SignedReduction,
+    timeline: Timeline,
+) {
+    let Some((lease, task, claimant)) = s.table.parties(id) else { return };
+    let Some(peer) = claimant.peer else { return };
+    if !task.is_answered_by(&signed) {
+        s.report(LeaseEvent::Misbehaved(peer, "its receipt is for another thunk"));
+        return fail(
+            s,
+            id,
+            Some(peer),
+            Failure::of_machine("its receipt does not match the thunk"),
+        );
+    }
+    s.effects.push(Effect::FetchOutputs(Box::new(PendingResult {
+        lease: id,
+        peer,
+        thunk: Arc::clone(&task.thunk),
+        reduction: signed.reduction.clone(),
+        granted: lease.at,
+        timeline,
+    })));
+    let can_run_here = s.table.own_slots(task) > 0;
+    let kept =
+        s.custody.accept_kept(task, claimant, (&signed.reduction, &lease.kept), can_run_here);
+    let is_timed = timeline.ended > Span::ZERO && !lease.is_disturbed;
+    let ended = if is_timed { (lease.at + timeline.ended).min(s.now) } else { s.now };
+    let upload_bytes = task.inputs.upload_bytes;
+    s.record.measure_line(s.table.claimants.of_mut(Some(peer)).filter(|_| is_timed), |line| {
+        line.record_round_trip(s.now - ended);
+        line.record_upload(upload_bytes, timeline.fetched);
+    });
+    let Some(lease) = s.table.lease_mut(id) else { return };
+    lease.wall_time = signed.reduction.usage.wall_time;
+    (lease.pending, lease.kept) = (Some((peer, signed)), kept);
+    (lease.ended, lease.starved_since) = (Some(ended), None);
+    if is_timed {
+        // The message of its start has been on its way, and that of its end may have been longer.
+        lease.started = Some((lease.at + timeline.started).min(ended));
+    }
+}
+
+/// Ends the run of a pending lease with the end of its audit.
+pub(super) fn on_replaced(s: &mut Schedule, id: LeaseId, end: Result<Box<Reduction>, Failure>) {
+    let lease = s.table.is_pending(id).then(|| s.table.remove_lease(id)).flatten();
+    let Some(ActiveLease { run, pending: Some((peer, signed)), .. }) = lease else { return };
+    s.record.answered(s.now, peer);
+    let end = end.map(|reduction| {
+        let outputs = Arc::new(reduction.outputs.clone());
+        let own = SignedReduction { reduction: *reduction, remembered: false, ..signed };
+        s.effects.push(Effect::Record(id, own));
+        outputs
+    });
+    s.finish(run, end);
+}
+
+/// Ends a run with the verified result of a worker's lease, which is removed.
+pub(super) fn on_reduced(
+    s: &mut Schedule,
+    lease: &ActiveLease,
+    peer: PeerId,
+    signed: SignedReduction,
+) {
+    if !accepts_result(s, lease, Some(peer)) {
+        return;
+    }
+    if signed.remembered {
+        s.record.answered(s.now, peer)
+    } else {
+        measure(s, lease, Some(peer))
+    }
+    let Some(task) = s.table.task(lease.run) else { return };
+    let (holder, outputs) = (lease.cohort.is_none().then_some(peer), (&signed, &lease.kept));
+    let fetched = s.custody.record_outputs(s.now, task, holder, outputs, &mut s.effects);
+    if let Some(claimant) = s.table.claimants.get_mut(lease.claimant) {
+        signed.reduction.values().for_each(|name| claimant.holds.insert(name, true));
+        let took = s.now - lease.ended.unwrap_or(s.now);
+        s.record.measure_line(Some(claimant), |line| line.record_download(fetched, took));
+    }
+    count_overtaken(s, lease);
+    let outputs = Arc::new(signed.reduction.outputs.clone());
+    s.effects.push(Effect::Record(lease.id, signed));
+    s.finish(lease.run, Ok(outputs));
+}
+
+pub(super) fn on_own_reduced(s: &mut Schedule, id: LeaseId, reduction: Reduction) {
+    if let Some((_, task, _)) = s.table.parties(id).filter(|(.., holder)| holder.is_own()) {
+        s.verifier.compare(task, &reduction, &mut s.effects);
+        s.table.lease_mut(id).into_iter().for_each(|it| it.wall_time = reduction.usage.wall_time);
+    }
+    on_own_ended(s, id, Ok(Arc::new(reduction.outputs)));
+}
+
+pub(super) fn on_own_ended(s: &mut Schedule, id: LeaseId, end: Result<Outputs, Failure>) {
+    if s.table.lease(id).is_none_or(|it| it.claimant != ClaimantId::Own) {
+        return s.count_unexpected_receipt(id);
+    }
+    let outputs = match end {
+        Ok(outputs) => outputs,
+        Err(failure) => return fail(s, id, None, failure),
+    };
+    let Some(lease) = s.table.remove_lease(id).filter(|it| accepts_result(s, it, None)) else {
+        return;
+    };
+    measure(s, &lease, None);
+    let Some(task) = s.table.task(lease.run) else { return };
+    s.custody.record_own_outputs(s.now, task.program, outputs.values());
+    count_overtaken(s, &lease);
+    s.finish(lease.run, Ok(outputs));
+}
+
+/// Learns from a run that has ended with a result on a machine, and from its copies that have not.
+fn measure(s: &mut Schedule, lease: &ActiveLease, machine: Option<PeerId>) {
+    let (now, Some(task)) = (s.now, s.table.task(lease.run)) else { return };
+    let started = lease.started.unwrap_or(lease.at);
+    s.record.reputations.record_success(now, machine, now - started, Span::ZERO);
+    // Neither the transfer of its outputs nor the extraction of a new toolchain shows the speed of the machine.
+    let held = lease.ended.unwrap_or(now) - started;
+    let took = if lease.wall_time > Span::ZERO { lease.wall_time.min(held) } else { held };
+    if !lease.is_disturbed && !lease.reports_failure {
+        s.record.measure(now, task, machine, took);
+    }
+    for other in s.table.copies(lease.run).filter(|it| !it.is_disturbed && it.pending.is_none()) {
+        if let Some((holder, started)) = s.table.claimants.get(other.claimant).zip(other.started) {
+            s.record.measure_unfinished(now, task.step, holder.peer, now - started);
         }
     }
+}
 
-    /// Handles the outputs of a lease. If the run was stopped meanwhile, nothing happens.
-    pub(super) fn on_outputs_fetched(
-        &mut self,
-        now: Time,
-        lease: LeaseId,
-        fetched: Result<(), String>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(granted) = self.schedule.table.lease_mut(lease) else { return };
-        let Some((peer, signed)) = granted.pending.take() else { return };
-        match fetched {
-            Ok(()) => self.verify(now, (peer, lease), signed, effects),
-            Err(reason) => {
-                let failure = LeaseFailure { class: FailureClass::Machine, reason };
-                self.fail(now, Some(peer), lease, failure, effects);
-            }
-        }
-    }
-
-    /// Ends the run of a pending lease with the end of its audit.
-    pub(super) fn on_replaced(
-        &mut self,
-        now: Time,
-        lease: LeaseId,
-        end: Result<Box<Reduction>, Failure>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(granted) = self.schedule.table.lease_mut(lease) else { return };
-        let Some((peer, signed)) = granted.pending.take() else { return };
-        let (claimant_id, run) = (granted.claimant, granted.run);
-        self.schedule.table.remove_lease(claimant_id, lease);
-        self.schedule.record.answered(now, peer);
-        let end = end.map(|reduction| {
-            let outputs = Arc::new(reduction.outputs.clone());
-            let own = SignedReduction { reduction: *reduction, remembered: false, ..signed };
-            effects.push(Effect::Record(lease, own));
-            outputs
-        });
-        self.schedule.finish(now, run, end, effects);
-    }
-
-    pub(super) fn on_reduced(
-        &mut self,
-        now: Time,
-        peer: PeerId,
-        (lease, granted): (LeaseId, ActiveLease),
-        signed: SignedReduction,
-        effects: &mut Vec<Effect>,
-    ) {
-        if !self.accepts_result(now, &granted, Some(peer), effects) {
-            return;
-        }
-        match signed.remembered {
-            true => self.schedule.record.answered(now, peer),
-            false => self.schedule.record_run(now, &granted, Some(peer)),
-        }
-        let Schedule { table, custody, .. } = &mut self.schedule;
-        let Some(task) = table.task(granted.run) else { return };
-        let holder = granted.cohort.is_none().then_some(peer);
-        let fetched = custody.record_outputs(now, task, holder, (&signed, &granted.kept), effects);
-        if let Some(claimant) = table.claimant_mut(granted.claimant) {
-            signed.reduction.values().for_each(|name| claimant.holds.insert(name));
-            if let Some(ended) = granted.ended {
-                claimant.line.record_download(fetched, now - ended);
-            }
-        }
-        self.schedule.count_overtaken(now, &granted);
-        let outputs = Arc::new(signed.reduction.outputs.clone());
-        effects.push(Effect::Record(lease, signed));
-        self.schedule.finish(now, granted.run, Ok(outputs), effects);
-    }
-
-    pub(super) fn on_own_ended(
-        &mut self,
-        now: Time,
-        lease: LeaseId,
-        end: Result<Outputs, Failure>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(granted) = self.schedule.table.remove_lease(ClaimantId::Own, lease) else {
-            return self.schedule.table.count_unexpected_receipt(lease, effects);
-        };
-        match end {
-            Ok(_) if !self.accepts_result(now, &granted, None, effects) => {}
-            Ok(outputs) => {
-                self.schedule.record_run(now, &granted, None);
-                self.schedule.custody.record_own_outputs(now, granted.kind, outputs.values());
-                self.schedule.count_overtaken(now, &granted);
-                self.schedule.finish(now, granted.run, Ok(outputs), effects);
-            }
-            Err(Failure { class, reason }) => {
-                let reason = reason.to_string();
-                self.on_failed(now, None, granted, LeaseFailure { class, reason }, effects);
-            }
-        }
+/// Counts a successful trial against the peers that were late with the run, without a reason that they have shown.
+fn count_overtaken(s: &mut Schedule, lease: &ActiveLease) {
+    let is_late =
+        |it: &&ActiveLease| !it.is_disturbed && it.at + limits::LATE_RUN_TIME_MIN <= lease.at;
+    let late = s.table.copies(lease.run).filter(is_late);
+    for peer in late.filter_map(|it| s.table.claimants.get(it.claimant)?.peer) {
+        s.record.reputations.record_overtaken(s.now, Some(peer));
     }
 }

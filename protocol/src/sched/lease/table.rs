@@ -1,205 +1,109 @@
 //! The table of unfinished runs, claimants, and the leases between them. It keeps them consistent, and chooses nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::claimant::{Claimant, ClaimantId};
 use super::claimants::Claimants;
-use super::copies::{Budget, Purpose};
-use super::outputs::InputPlaces;
 use super::own_slots::OwnSlots;
-use super::ready_queues::{QueuePosition, ReadyQueues, SharedInputs};
+use super::ready_queues::{QueuePosition, ReadyQueues};
 use super::task::{ActiveLease, Task};
-use super::{Effect, LeaseCounters, LeaseEvent};
 use crate::limits;
-use crate::peer::PeerId;
-use crate::sched::changes::Changes;
 use crate::sched::force::RunId;
 use crate::sched::level::Level;
-use crate::thunk::{DeviceCounts, Thunk};
-use crate::time::{Span, Time};
-use crate::wire::claim::{Capabilities, FromRequester, KeptOutputs, LeaseId, Window};
-use crate::wire::offer::ResourceClass;
+use crate::thunk::DeviceCounts;
+use crate::time::Time;
+use crate::wire::claim::{LeaseId, Window};
 
 /// Each task is either queued or leased, and each lease counts in the window of its claimant.
+#[derive(Default)]
 pub(super) struct LeaseTable {
     tasks: BTreeMap<RunId, Task>,
-    shared_inputs: SharedInputs,
-    ready_queues: ReadyQueues,
-    granted: BTreeMap<LeaseId, ActiveLease>,
-    /// Leases whose [summaries](super::summaries) may have changed, besides those of changed claimants.
-    stale: Changes<LeaseId>,
-    /// Runs that have lost a lease.
-    ended: Changes<RunId>,
-    claimants: Claimants,
-    own: OwnSlots,
-    counts: LeaseCounters,
-    budget: Budget,
-    /// Number of times that a lease began or ended.
-    version: u64,
-    /// Time when a task was last removed.
-    last_removal: Time,
+    queues: ReadyQueues,
+    leases: BTreeMap<LeaseId, ActiveLease>,
+    pub(super) claimants: Claimants,
+    pub(super) own: OwnSlots,
 }
 
 impl LeaseTable {
-    pub(super) fn new(own: Capabilities) -> Self {
-        Self {
-            tasks: BTreeMap::new(),
-            shared_inputs: SharedInputs::default(),
-            ready_queues: ReadyQueues::default(),
-            granted: BTreeMap::new(),
-            stale: Changes::default(),
-            ended: Changes::default(),
-            claimants: Claimants::new(Claimant::new(Time::ZERO, None, own, Window::default())),
-            own: OwnSlots::default(),
-            counts: LeaseCounters::default(),
-            budget: Budget::default(),
-            version: 0,
-            last_removal: Time::ZERO,
-        }
-    }
-
     pub(super) fn tasks(&self) -> &BTreeMap<RunId, Task> {
         &self.tasks
     }
 
-    pub(super) fn task(&self, id: RunId) -> Option<&Task> {
-        self.tasks.get(&id)
+    pub(super) fn task(&self, run: RunId) -> Option<&Task> {
+        self.tasks.get(&run)
     }
 
-    pub(super) fn task_mut(&mut self, id: RunId) -> Option<&mut Task> {
-        let task = self.tasks.get_mut(&id)?;
-        self.stale.extend(task.leases.iter().copied());
-        Some(task)
+    pub(super) fn task_mut(&mut self, run: RunId) -> Option<&mut Task> {
+        self.tasks.get_mut(&run)
     }
 
     pub(super) fn leases(&self) -> &BTreeMap<LeaseId, ActiveLease> {
-        &self.granted
+        &self.leases
     }
 
     pub(super) fn lease(&self, id: LeaseId) -> Option<&ActiveLease> {
-        self.granted.get(&id)
+        self.leases.get(&id)
     }
 
     pub(super) fn lease_mut(&mut self, id: LeaseId) -> Option<&mut ActiveLease> {
-        let granted = self.granted.get_mut(&id)?;
-        self.stale.insert(id);
-        if granted.had_copy
-            && let Some(task) = self.tasks.get(&granted.run)
-        {
-            self.stale.extend(task.leases.iter().copied());
-        }
-        Some(granted)
+        self.leases.get_mut(&id)
     }
 
-    /// Returns the leases that may have changed since the last call; `None` if any may have.
-    pub(super) fn take_stale(&mut self) -> Option<Vec<LeaseId>> {
-        self.stale.take()
+    /// Returns a lease with its task and its claimant, unless that has left.
+    pub(super) fn parties(&self, id: LeaseId) -> Option<(&ActiveLease, &Task, &Claimant)> {
+        let lease = self.lease(id)?;
+        Some((lease, self.task(lease.run)?, self.claimants.get(lease.claimant)?))
     }
 
-    /// Returns the runs that have lost a lease since the last call; `None` if any may have.
-    pub(super) fn take_ended(&mut self) -> Option<Vec<RunId>> {
-        self.ended.take()
+    /// Returns the leases of a run, the oldest first.
+    pub(super) fn copies(&self, run: RunId) -> impl Iterator<Item = &ActiveLease> {
+        self.task(run).into_iter().flat_map(|task| &task.leases).filter_map(|it| self.lease(*it))
     }
 
-    /// Removes a claimant. Its remaining leases are pending, and outlive it.
-    pub(super) fn remove_claimant(&mut self, id: ClaimantId) {
-        let leases = self.claimants.get(&id).into_iter().flat_map(|it| &it.leases);
-        self.stale.extend(leases.copied());
-        self.claimants.remove(id);
-    }
-
-    pub(super) fn claimants(&self) -> &Claimants {
-        &self.claimants
-    }
-
-    pub(super) fn claimant(&self, id: ClaimantId) -> Option<&Claimant> {
-        self.claimants.get(&id)
-    }
-
-    pub(super) fn claimant_mut(&mut self, id: ClaimantId) -> Option<&mut Claimant> {
-        self.claimants.get_mut(&id)
-    }
-
-    pub(super) fn claimants_mut(&mut self) -> &mut Claimants {
-        &mut self.claimants
+    /// Returns the leases of a claimant, the oldest first.
+    pub(super) fn held_by(&self, claimant: &Claimant) -> impl Iterator<Item = &ActiveLease> {
+        claimant.leases.iter().filter_map(|lease| self.lease(*lease))
     }
 
     pub(super) fn queues(&self) -> &ReadyQueues {
-        &self.ready_queues
+        &self.queues
     }
 
-    pub(super) fn shared_inputs(&self) -> &SharedInputs {
-        &self.shared_inputs
+    pub(super) fn is_queued(&self, run: RunId) -> bool {
+        self.task(run).is_some_and(|task| task.leases.is_empty())
     }
 
-    pub(super) fn own(&self) -> &OwnSlots {
-        &self.own
+    pub(super) fn is_pending(&self, lease: LeaseId) -> bool {
+        self.lease(lease).is_some_and(|it| it.pending.is_some())
     }
 
-    pub(super) fn own_mut(&mut self) -> &mut OwnSlots {
-        &mut self.own
-    }
-
-    /// Returns the counters, without those of moves and second copies.
-    pub(super) fn counts(&self) -> LeaseCounters {
-        self.counts
-    }
-
-    pub(super) fn budget(&self) -> Budget {
-        self.budget
-    }
-
-    pub(super) fn budget_mut(&mut self) -> &mut Budget {
-        &mut self.budget
-    }
-
-    /// Returns a number that changes when a lease begins or ends.
-    pub(super) fn version(&self) -> u64 {
-        self.version
-    }
-
-    /// Returns the time since which there is no task.
-    pub(super) fn empty_since(&self) -> Option<Time> {
-        self.tasks.is_empty().then_some(self.last_removal)
-    }
-
-    /// Adds and queues a task. `locate` finds its inputs, once those that it shares with other tasks are known.
-    pub(super) fn add(
-        &mut self,
-        mut task: Task,
-        locate: impl FnOnce(&Thunk, &SharedInputs) -> InputPlaces,
-    ) {
+    /// Adds and queues a task.
+    pub(super) fn add(&mut self, task: Task) {
         let run = task.run;
-        self.shared_inputs.add_uses(&task.heavy);
-        task.inputs = locate(&task.thunk, &self.shared_inputs);
         self.tasks.insert(run, task);
         self.enqueue(run);
     }
 
-    /// Removes a task, and revokes its leases. Returns false if it is unknown.
-    pub(super) fn remove(&mut self, now: Time, run: RunId, effects: &mut Vec<Effect>) -> bool {
-        self.cancel_copies(now, run, effects);
+    /// Removes a task without leases.
+    pub(super) fn remove(&mut self, run: RunId) -> Option<Task> {
         self.own.remove_guest(run);
-        let Some(task) = self.tasks.remove(&run) else { return false };
-        self.shared_inputs.remove_uses(&task.heavy);
-        self.ready_queues.remove(task.class, task.queue_position, task.session);
-        self.last_removal = now;
-        true
+        let task = self.tasks.remove(&run)?;
+        self.queues.remove(task.class, task.queue_position, task.session);
+        Some(task)
     }
 
     /// Queues a task, unless it has a lease.
     pub(super) fn enqueue(&mut self, run: RunId) {
         if let Some(task) = self.tasks.get(&run).filter(|task| task.leases.is_empty()) {
-            self.ready_queues.insert(task.class, task.queue_position, task.session, task.is_public);
+            self.queues.insert(task.class, task.queue_position, task.session, task.is_public);
         }
     }
 
     /// Sets the level of a task, and the position in its queue that follows from it.
     pub(super) fn reorder(&mut self, run: RunId, level: Level, position: QueuePosition) {
         let Some(task) = self.tasks.get_mut(&run) else { return };
-        self.ready_queues.remove(task.class, task.queue_position, task.session);
-        task.level = level;
-        task.queue_position = position;
+        self.queues.remove(task.class, task.queue_position, task.session);
+        (task.level, task.queue_position) = (level, position);
         self.enqueue(run);
     }
 
@@ -207,302 +111,149 @@ impl LeaseTable {
     pub(super) fn make_private(&mut self, run: RunId) {
         let Some(task) = self.tasks.get_mut(&run) else { return };
         task.is_public = false;
-        self.ready_queues.make_private(task.class, task.queue_position);
+        self.queues.make_private(task.class, task.queue_position);
     }
 
-    /// Returns the id of the lease that is granted next.
-    pub(super) fn next_lease(&self) -> LeaseId {
-        LeaseId(self.counts.leased)
-    }
-
-    pub(super) fn grant(
+    /// Adds a lease, and returns its number of cores.
+    pub(super) fn add_lease(
         &mut self,
         now: Time,
+        lease: LeaseId,
         run: RunId,
-        claimant_id: ClaimantId,
-        effects: &mut Vec<Effect>,
-    ) {
-        let lease = self.next_lease();
-        let Some(task) = self.tasks.get_mut(&run) else { return };
-        let Some(claimant) = self.claimants.get_mut(&claimant_id) else { return };
-        self.version += 1;
-        self.counts.leased += 1;
-        let mut cores = claimant.cores_of(task.class.cores);
-        if claimant_id == ClaimantId::Own {
-            cores = cores.min(self.own.slots(task.session)).max(1);
+        to: ClaimantId,
+    ) -> Option<u32> {
+        let cores = self.cores_on(self.task(run)?, self.claimants.get(to)?);
+        let (task, claimant) = (self.tasks.get_mut(&run)?, self.claimants.get_mut(to)?);
+        if claimant.is_own() {
             self.own.occupy(task.session, cores);
         }
         claimant.leases.insert(lease);
         claimant.cores += cores;
         (claimant.last_sent, claimant.last_granted) = (now, now);
-        claimant.is_notified = false;
-        task.heavy.iter().for_each(|name| claimant.holds.insert(*name));
-        for other in &task.leases {
-            self.granted.entry(*other).and_modify(|other| other.had_copy = true);
-        }
+        (claimant.last_lease, claimant.is_notified) = (Some(lease), false);
+        task.heavy.iter().for_each(|name| claimant.holds.insert(*name, false));
         task.leases.push(lease);
-        self.stale.extend(task.leases.iter().copied());
-        self.ready_queues.remove(task.class, task.queue_position, task.session);
-        let started = (claimant_id == ClaimantId::Own).then_some(now);
-        let granted = ActiveLease {
-            run,
-            kind: task.kind,
-            had_copy: task.leases.len() > 1,
-            purpose: None,
-            claimant: claimant_id,
-            cores,
-            cohort: claimant.cohort,
-            at: now,
-            started,
-            starved_since: None,
-            is_disturbed: false,
-            wall_time: Span::ZERO,
-            reports_failure: false,
-            listed: now,
-            pending: None,
-            ended: None,
-            kept: KeptOutputs::new(),
-        };
-        self.granted.insert(lease, granted);
-        let (name, thunk) = (task.name, task.thunk.clone());
-        effects.push(Effect::Event(LeaseEvent::Leased(lease, name, claimant_id)));
-        effects.push(match claimant_id {
-            ClaimantId::Own => Effect::Run { lease, name, thunk, cores },
-            ClaimantId::Stream(stream) => Effect::Lease { stream, lease, name, thunk },
-        });
+        self.queues.remove(task.class, task.queue_position, task.session);
+        self.leases.insert(lease, ActiveLease::new(now, lease, run, claimant, cores));
+        Some(cores)
     }
 
-    pub(super) fn cancel_copies(&mut self, now: Time, run: RunId, effects: &mut Vec<Effect>) {
-        let Some(task) = self.tasks.get(&run) else { return };
-        for lease in task.leases.clone() {
-            self.cancel_copy(now, lease, effects);
+    /// Records that a claimant has started a lease, if that is its own.
+    pub(super) fn start_lease(&mut self, now: Time, of: ClaimantId, id: LeaseId) -> Option<()> {
+        let lease = self.leases.get_mut(&id).filter(|it| it.claimant == of)?;
+        (lease.started, lease.listed) = (lease.started.or(Some(now)), now);
+        let (task, claimant) = (self.tasks.get(&lease.run)?, self.claimants.get_mut(of)?);
+        task.heavy.iter().for_each(|name| claimant.holds.insert(*name, true));
+        Some(())
+    }
+
+    /// Removes a lease. Its task is in no queue afterwards.
+    pub(super) fn remove_lease(&mut self, id: LeaseId) -> Option<ActiveLease> {
+        let lease = self.leases.remove(&id)?;
+        if let Some(claimant) = self.claimants.get_mut(lease.claimant) {
+            claimant.leases.remove(&id);
+            claimant.cores -= lease.cores;
         }
-    }
-
-    /// Revokes a lease, and counts its time as wasted.
-    pub(super) fn cancel_copy(&mut self, now: Time, lease: LeaseId, effects: &mut Vec<Effect>) {
-        let Some(granted) = self.granted.get(&lease) else { return };
-        let Some(name) = self.tasks.get(&granted.run).map(|task| task.name) else { return };
-        let is_probe = matches!(granted.purpose, Some(Purpose::Probe(_)));
-        let Some(wasted) = self.revoke(now, lease, effects) else { return };
-        self.counts.wasted += wasted;
-        if is_probe {
-            self.budget.spent += wasted;
-        }
-        effects.push(Effect::Event(LeaseEvent::Wasted(name, wasted)));
-    }
-
-    /// Revokes a lease and notifies its holder. Returns how long the lease ran.
-    pub(super) fn revoke(
-        &mut self,
-        now: Time,
-        lease: LeaseId,
-        effects: &mut Vec<Effect>,
-    ) -> Option<Span> {
-        let claimant_id = self.granted.get(&lease)?.claimant;
-        let granted = self.remove_lease(claimant_id, lease)?;
-        match claimant_id {
-            ClaimantId::Stream(_) if granted.pending.is_some() => {}
-            ClaimantId::Own => effects.push(Effect::StopOwn(lease)),
-            ClaimantId::Stream(_) => {
-                let cancel = FromRequester::Cancel(BTreeSet::from([lease]));
-                self.send(now, claimant_id, cancel, effects);
+        if let Some(task) = self.tasks.get_mut(&lease.run) {
+            task.leases.retain(|other| *other != id);
+            if lease.claimant == ClaimantId::Own {
+                self.own.release(task.session, lease.cores);
             }
         }
-        Some(now - granted.started.unwrap_or(now))
+        Some(lease)
     }
 
-    /// Removes a lease, if it belongs to that claimant.
-    pub(super) fn remove_lease(
-        &mut self,
-        claimant_id: ClaimantId,
-        lease: LeaseId,
-    ) -> Option<ActiveLease> {
-        if self.granted.get(&lease)?.claimant != claimant_id {
-            return None;
-        }
-        let granted = self.granted.remove(&lease)?;
-        self.version += 1;
-        self.stale.insert(lease);
-        self.ended.insert(granted.run);
-        if let Some(claimant) = self.claimants.get_mut(&claimant_id) {
-            claimant.leases.remove(&lease);
-            claimant.cores -= granted.cores;
-        }
-        if let Some(task) = self.tasks.get_mut(&granted.run) {
-            task.leases.retain(|other| *other != lease);
-            self.stale.extend(task.leases.iter().copied());
-            if claimant_id == ClaimantId::Own {
-                self.own.release(task.session, granted.cores);
-            }
-        }
-        Some(granted)
-    }
-
-    pub(super) fn requeue(
-        &mut self,
-        run: RunId,
-        peer: Option<PeerId>,
-        reason: &str,
-        effects: &mut Vec<Effect>,
-    ) {
-        self.enqueue(run);
-        let Some(task) = self.tasks.get(&run) else { return };
-        self.counts.requeued += 1;
-        effects.push(Effect::Event(LeaseEvent::Requeued(task.name, peer, reason.into())));
-    }
-
-    pub(super) fn count_unexpected_receipt(&mut self, lease: LeaseId, effects: &mut Vec<Effect>) {
-        self.counts.unexpected_receipts += 1;
-        effects.push(Effect::Event(LeaseEvent::UnexpectedReceipt(lease)));
-    }
-
-    pub(super) fn send(
-        &mut self,
-        now: Time,
-        claimant_id: ClaimantId,
-        message: FromRequester,
-        effects: &mut Vec<Effect>,
-    ) {
-        if let (ClaimantId::Stream(stream), Some(claimant)) =
-            (claimant_id, self.claimants.get_mut(&claimant_id))
-        {
-            claimant.last_sent = now;
-            effects.push(Effect::Send(stream, message));
-        }
-    }
-
-    pub(super) fn is_pending(&self, lease: LeaseId) -> bool {
-        self.granted.get(&lease).is_some_and(|granted| granted.pending.is_some())
-    }
-
-    /// Notifies claimants without work, once, so that they may serve another requester.
-    pub(super) fn notify_idle(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        for claimant_id in self.claimants.take_changed() {
-            let Some(claimant) = self.claimants.get(&claimant_id) else { continue };
-            let is_idle =
-                claimant.leases.is_empty() && claimant.window.slots.max(claimant.reserve) > 0;
-            if is_idle && claimant.peer.is_some() && !claimant.is_notified {
-                let message = match self.claimants.is_crowd() && claimant.is_current {
-                    true => FromRequester::Crowded(self.claimants.workers()),
-                    false => FromRequester::Dry,
-                };
-                self.send(now, claimant_id, message, effects);
-                if let Some(claimant) = self.claimants.get_mut(&claimant_id) {
-                    claimant.is_notified = true;
-                }
-            }
-        }
-    }
-
-    /// Returns true if the leases of a claimant leave it the devices for a thunk of this class.
-    pub(super) fn has_devices(&self, claimant: &Claimant, class: ResourceClass) -> bool {
-        let granted = claimant.leases.iter().filter_map(|lease| self.granted.get(lease));
-        let tasks = granted.filter_map(|granted| self.tasks.get(&granted.run));
-        let all = claimant.capabilities.devices;
-        class.devices == DeviceCounts::NONE
-            || tasks
-                .fold(all, |left, task| left.without(&task.class.devices))
-                .include(&class.devices)
-    }
-
-    /// Returns the thunk of a lease, if no copy was leased since.
-    pub(super) fn newest_copy_of(&self, lease: LeaseId) -> Option<&Task> {
-        let task = self.tasks.get(&self.granted.get(&lease)?.run)?;
-        (task.leases.last() == Some(&lease)).then_some(task)
+    /// Like [`Self::remove_lease`], if the lease belongs to that claimant.
+    pub(super) fn remove_lease_of(&mut self, of: ClaimantId, id: LeaseId) -> Option<ActiveLease> {
+        self.lease(id).filter(|it| it.claimant == of)?;
+        self.remove_lease(id)
     }
 
     /// Returns the number of this machine's cores that leases keep busy.
     pub(super) fn own_cores(&self) -> u32 {
-        self.claimant(ClaimantId::Own).map_or(0, |own| own.cores)
+        self.claimants.of(None).map_or(0, |own| own.cores)
     }
 
-    /// Returns the number of this machine's cores that thunks of guests' jobs keep busy.
+    /// Returns the leases of this machine that belong to the jobs of guests.
+    pub(super) fn guest_leases(&self) -> impl Iterator<Item = &ActiveLease> {
+        let own = self.claimants.of(None).filter(|_| !self.own.guests().is_empty());
+        let leases = own.into_iter().flat_map(|own| self.held_by(own));
+        leases.filter(|it| self.own.guests().contains(&it.run))
+    }
+
     pub(super) fn guest_cores(&self) -> u32 {
-        let own = self.claimants.get(&ClaimantId::Own).filter(|_| !self.own.guests().is_empty());
-        let leases = own.into_iter().flat_map(|own| &own.leases);
-        let granted = leases.filter_map(|lease| self.granted.get(lease));
-        granted.filter(|it| self.own.guests().contains(&it.run)).map(|it| it.cores).sum()
-    }
-
-    /// Stops the thunks of guests' jobs on this machine. That counts as no failure.
-    pub(super) fn evict_guests(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        let own = self.claimants.get(&ClaimantId::Own).into_iter().flat_map(|own| &own.leases);
-        let runs = own.filter_map(|lease| Some((*lease, self.granted.get(lease)?.run)));
-        let guests: Vec<_> = runs.filter(|(_, run)| self.own.guests().contains(run)).collect();
-        for (lease, run) in guests {
-            self.revoke(now, lease, effects);
-            self.requeue(run, None, "the owner needs the machine", effects);
-        }
+        self.guest_leases().map(|it| it.cores).sum()
     }
 
     /// Sets the window of this machine to the cores that may be busy now.
     pub(super) fn update_own_window(&mut self) {
         let slots = self.own.total(self.tasks.len(), self.guest_cores());
-        let window = Window { slots, prefetch: 0 };
-        // A claimant that is borrowed for a change is looked at again.
-        if self.claimants.get(&ClaimantId::Own).is_some_and(|own| own.window != window)
-            && let Some(own) = self.claimants.get_mut(&ClaimantId::Own)
+        if self.claimants.of(None).is_some_and(|own| own.window.slots != slots)
+            && let Some(own) = self.claimants.of_mut(None)
         {
-            own.window = window;
+            own.window = Window { slots, prefetch: 0 };
         }
     }
 
     /// Returns the slots of a claimant that a task may use, busy or not.
     pub(super) fn slots_for(&self, task: &Task, claimant: &Claimant) -> u32 {
-        let session = task.session.filter(|_| claimant.peer.is_none());
-        claimant.slots().min(self.own.slots(session))
+        claimant.slots().min(self.own.slots(task.session.filter(|_| claimant.is_own())))
     }
 
     /// Returns the slots of this machine that a task may use, busy or not.
     pub(super) fn own_slots(&self, task: &Task) -> u32 {
-        self.claimants.get(&ClaimantId::Own).map_or(0, |own| self.slots_for(task, own))
+        self.claimants.of(None).map_or(0, |own| self.slots_for(task, own))
     }
 
-    /// Returns true if a task fits below a claimant's `bound`, and on this machine into the slots of its session.
-    pub(super) fn has_room(&self, task: &Task, claimant: &Claimant, bound: u32) -> bool {
-        let session = task.session.filter(|_| claimant.peer.is_none());
-        let cores = claimant.cores_of(task.class.cores).min(self.own.slots(session));
-        claimant.has_room(cores, bound) && self.own.has_room(session, cores)
+    /// Returns the number of cores that a task takes on a claimant.
+    pub(super) fn cores_on(&self, task: &Task, claimant: &Claimant) -> u32 {
+        let session = task.session.filter(|_| claimant.is_own());
+        claimant.cores_of(task.class.cores).min(self.own.slots(session)).max(1)
     }
 
-    /// Checks all leases and tasks.
+    /// Returns true if a task fits into `room` cores of a claimant, and on this machine into the slots of its session. A
+    /// claimant without leases accepts any task however small its window is, or that would wait forever.
+    pub(super) fn has_room(&self, task: &Task, claimant: &Claimant, room: u32) -> bool {
+        let cores = self.cores_on(task, claimant);
+        (cores <= room || room > 0 && claimant.cores == 0)
+            && self.own.has_room(task.session.filter(|_| claimant.is_own()), cores)
+    }
+
+    /// Returns true if the leases of a claimant leave it the devices for a task.
+    pub(super) fn has_devices(&self, task: &Task, claimant: &Claimant) -> bool {
+        let tasks = self.held_by(claimant).filter_map(|lease| self.task(lease.run));
+        task.class.devices == DeviceCounts::NONE
+            || tasks
+                .fold(claimant.capabilities.devices, |left, it| left.without(&it.class.devices))
+                .include(&task.class.devices)
+    }
+
+    /// Checks that each lease belongs to its claimant (unless it outlives it) and to its task, that those have no
+    /// others, and that each task is either queued or leased.
     pub(super) fn check_invariants(&self) {
-        self.check_leases();
-        self.check_tasks();
-        let public = self.tasks.values().filter(|task| task.leases.is_empty() && task.is_public);
-        debug_assert_eq!(public.count(), self.ready_queues.public_len());
-    }
-
-    /// Checks that each lease belongs to its claimant (unless it outlives it) and to its task, and
-    /// that those have no others.
-    fn check_leases(&self) {
-        for (lease, granted) in &self.granted {
-            let holds = |claimant: &Claimant| claimant.leases.contains(lease);
-            let outlives = granted.pending.is_some();
-            debug_assert!(self.claimants.get(&granted.claimant).map_or(outlives, holds));
-            let task = self.tasks.get(&granted.run);
-            debug_assert!(task.is_some_and(|task| task.leases.contains(lease)));
+        for (id, lease) in &self.leases {
+            let (holder, outlives) = (self.claimants.get(lease.claimant), lease.pending.is_some());
+            debug_assert!(holder.map_or(outlives, |it| it.leases.contains(id)));
+            debug_assert!(self.task(lease.run).is_some_and(|task| task.leases.contains(id)));
         }
-        let own = self.granted.values().filter(|it| it.claimant == ClaimantId::Own);
+        let own = self.leases.values().filter(|it| it.claimant == ClaimantId::Own);
         let in_sessions = own.filter(|it| self.tasks[&it.run].session.is_some());
         debug_assert_eq!(in_sessions.map(|it| it.cores).sum::<u32>(), self.own.busy());
         for claimant in self.claimants.values() {
-            let granted = claimant.leases.iter().map(|lease| self.granted.get(lease));
-            let cores = granted.map(|granted| granted.map_or(u32::MAX, |granted| granted.cores));
-            debug_assert_eq!(cores.fold(0, u32::saturating_add), claimant.cores);
+            debug_assert_eq!(self.held_by(claimant).count(), claimant.leases.len());
+            debug_assert_eq!(
+                self.held_by(claimant).map(|it| it.cores).sum::<u32>(),
+                claimant.cores
+            );
         }
-    }
-
-    /// Checks that each thunk is either queued or leased: once, or more often if it is late.
-    fn check_tasks(&self) {
         for task in self.tasks.values() {
-            let is_waiting = self.ready_queues.contains(task.class, task.queue_position);
+            let is_waiting = self.queues.contains(task.class, task.queue_position);
             debug_assert_eq!(is_waiting, task.leases.is_empty());
             debug_assert!(task.leases.len() <= limits::LEASE_COPIES);
-            debug_assert!(task.leases.iter().all(|lease| self.granted.contains_key(lease)));
+            debug_assert!(task.leases.iter().all(|lease| self.leases.contains_key(lease)));
         }
-        let waiting = self.tasks.values().filter(|task| task.leases.is_empty()).count();
-        debug_assert_eq!(waiting, self.ready_queues.len());
+        let waiting = || self.tasks.values().filter(|task| task.leases.is_empty());
+        debug_assert_eq!(waiting().count(), self.queues.len());
+        debug_assert_eq!(waiting().filter(|it| it.is_public).count(), self.queues.public_len());
     }
 }

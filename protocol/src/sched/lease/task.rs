@@ -3,9 +3,6 @@
 use std::sync::Arc;
 
 use super::claimant::{Claimant, ClaimantId};
-use super::confirmation::Unconfirmed;
-use super::copies::Purpose;
-use super::outputs::InputPlaces;
 use super::own_slots::SessionId;
 use super::ready_queues;
 use super::ready_queues::QueuePosition;
@@ -14,7 +11,7 @@ use crate::name::{ThunkName, ValueName};
 use crate::peer::PeerId;
 use crate::sched::custody::OutputPolicy;
 use crate::sched::estimate::Kind;
-use crate::sched::force::RunId;
+use crate::sched::force::{Failure, RunId};
 use crate::sched::history::Step;
 use crate::sched::level::Level;
 use crate::thunk::{OutputObject, Thunk};
@@ -30,6 +27,33 @@ pub struct Wish {
     pub outputs: OutputPolicy,
     /// Worker that has the result from an earlier run. The thunk waits for it briefly.
     pub known_at: Option<PeerId>,
+}
+
+/// The files that a thunk reads, by their places when it became ready.
+#[derive(Debug, Default)]
+pub(super) struct InputPlaces {
+    /// Outputs of other thunks that workers have, and their size.
+    pub(super) products: Vec<ValueName>,
+    pub(super) product_bytes: u64,
+    /// The workers with most of them, and the size of those.
+    pub(super) holders: Vec<(PeerId, u64)>,
+    /// Size of the products that this machine lacks.
+    pub(super) absent_bytes: u64,
+    /// Size of the large files and own outputs that only this thunk needs, and no worker has.
+    pub(super) upload_bytes: u64,
+}
+
+/// A failure that waits for another machine.
+#[derive(Clone, Debug)]
+pub(super) struct Unconfirmed {
+    /// Machine where the run has failed; `None` is this one.
+    pub(super) peer: Option<PeerId>,
+    /// End of the run if no other machine tries it; `None` if the first machine has a result that reports the failure.
+    pub(super) failure: Option<Failure>,
+    /// False if the first machine may answer again, because there is no other one.
+    pub(super) is_open: bool,
+    /// True if a core that checks results may run it.
+    pub(super) is_worth_check: bool,
 }
 
 /// A thunk that the force machine wants to run.
@@ -54,11 +78,11 @@ pub(super) struct Task {
     pub(super) leases: Vec<LeaseId>,
     pub(super) failures: u32,
     pub(super) losses: u32,
-    /// Number of times that it was taken back from a busy worker.
-    pub(super) starvations: u32,
-    /// Claimants whose probes of it have not ended in time, and the earliest time for another probe.
-    pub(super) probed: Vec<ClaimantId>,
-    pub(super) next_probe: Time,
+    /// Number of times that it was moved, or taken back from a busy worker.
+    pub(super) restarts: u32,
+    /// Claimants whose trials of it have not ended in time, and the earliest time for another one.
+    pub(super) tried: Vec<ClaimantId>,
+    pub(super) next_trial: Time,
     /// True if its session does not repeat it after a failure.
     pub(super) is_final: bool,
     /// See [`Input::Command`](super::Input::Command).
@@ -71,13 +95,10 @@ pub(super) struct Task {
 
 /// An active lease.
 pub(super) struct ActiveLease {
+    pub(super) id: LeaseId,
     pub(super) run: RunId,
-    /// Kind of its thunk.
-    pub(super) kind: Kind,
-    /// True if the thunk has had another lease at the same time.
-    pub(super) had_copy: bool,
-    /// Reason for a second copy, if the policy has a budget.
-    pub(super) purpose: Option<Purpose>,
+    /// Time that it gets, if it is the trial of a late run.
+    pub(super) trial: Option<Span>,
     pub(super) claimant: ClaimantId,
     pub(super) cores: u32,
     /// Ticket of the claimant, if it is a volunteer.
@@ -100,6 +121,39 @@ pub(super) struct ActiveLease {
     pub(super) ended: Option<Time>,
     /// Outputs that the worker keeps.
     pub(super) kept: KeptOutputs,
+}
+
+impl ActiveLease {
+    pub(super) fn new(now: Time, id: LeaseId, run: RunId, to: &Claimant, cores: u32) -> Self {
+        Self {
+            id,
+            run,
+            trial: None,
+            claimant: to.id,
+            cores,
+            cohort: to.cohort,
+            at: now,
+            started: to.is_own().then_some(now),
+            starved_since: None,
+            is_disturbed: false,
+            wall_time: Span::ZERO,
+            reports_failure: false,
+            listed: now,
+            pending: None,
+            ended: None,
+            kept: KeptOutputs::new(),
+        }
+    }
+
+    /// Returns the time since its start.
+    pub(super) fn ran(&self, now: Time) -> Span {
+        now - self.started.unwrap_or(now)
+    }
+
+    /// Returns the time from its start until it has ended or begun to starve.
+    pub(super) fn progress(&self, now: Time) -> Span {
+        self.ran(self.ended.or(self.starved_since).unwrap_or(now))
+    }
 }
 
 impl Task {
@@ -130,9 +184,9 @@ impl Task {
             leases: Vec::new(),
             failures: 0,
             losses: 0,
-            starvations: 0,
-            probed: Vec::new(),
-            next_probe: now,
+            restarts: 0,
+            tried: Vec::new(),
+            next_trial: now,
             is_final: !thunk.spec().limits.devices.is_empty(),
             is_command: false,
             unconfirmed: None,

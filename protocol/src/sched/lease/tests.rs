@@ -1,6 +1,7 @@
 //! Tests of the lease machine, one situation at a time. `tests/cluster` tests all machines
 //! together.
 
+mod claimants;
 mod commands;
 mod confirmation;
 mod crowds;
@@ -12,12 +13,16 @@ mod sessions;
 mod speeds;
 mod stages;
 mod stragglers;
+mod stuck;
 mod transfers;
+mod tunables;
 mod verifier;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use super::tuning::RESTART_GAIN;
 use super::*;
+use crate::limits;
 use crate::name::Tag;
 use crate::path::AbsPath;
 use crate::sched::force::FailureClass;
@@ -63,8 +68,8 @@ fn task(run: u64, thunk: Thunk) -> Task {
     Task::new(Time::ZERO, RunId(run), name, Arc::new(thunk), Level::default())
 }
 
-fn worker(number: u64) -> claimant::Claimant {
-    claimant::Claimant::new(Time::ZERO, Some(peer(number)), MACHINE, Window::default())
+fn worker(number: u64) -> Claimant {
+    Claimant::new(Time::ZERO, Some((StreamId(number), peer(number))), MACHINE, Window::default())
 }
 
 fn peer(number: u64) -> PeerId {
@@ -486,7 +491,7 @@ fn workers_that_never_answer_hold_no_thunk_forever() {
     let honest = loop {
         feign(&mut bench, 1..=3);
         if bench.leases.counts().leased == 3
-            && bench.leases.schedule.table.claimants().of_peer(peer(9)).is_none()
+            && bench.leases.schedule.table.claimants.of(Some(peer(9))).is_none()
         {
             bench.open(9, 1, 0);
         }

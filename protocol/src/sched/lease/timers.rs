@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::peer::PeerId;
 use crate::sched::force::RunId;
 use crate::time::Time;
 use crate::wire::claim::LeaseId;
@@ -15,10 +16,10 @@ pub(super) enum Timer {
     Confirmation(RunId),
     /// A lease gets no core.
     Starved(LeaseId),
-    /// A second copy has a limited time.
-    Probe(LeaseId),
-    /// A claimant accepts more.
-    Room,
+    /// A copy has a limited time.
+    Trial(LeaseId),
+    /// The rest of a machine ends.
+    Rested(Option<PeerId>),
 }
 
 #[derive(Default)]

@@ -2,37 +2,33 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::claimant::{Claimant, Health};
+use super::line::Line;
 use super::own_slots::SessionId;
 use super::task::Task;
 use crate::limits;
 use crate::name::ThunkName;
 use crate::peer::PeerId;
 use crate::sched::estimate::{Kind, RunTimeTable};
-use crate::sched::history::{History, Step};
-use crate::sched::reputation::Reputations;
+use crate::sched::history::{History, Speed, Step};
+use crate::sched::reputation::{Reputations, Trust};
 use crate::time::{Span, Time};
-
-/// Number of runs elsewhere after which a worker no longer counts as the fastest. It is busy or gone.
-const FASTEST_ABSENCE: u64 = 32;
 
 /// Experience of one requester. A peer of `None` is this machine.
 #[derive(Default)]
 pub(super) struct TrackRecord {
-    reputations: Reputations,
+    pub(super) reputations: Reputations,
     /// Run times of kinds since the node started, as the policies of speculation read them.
     run_times: RunTimeTable,
     history: History,
-    /// See [`History::fastest`], which is too slow for each lease.
-    fastest: Option<PeerId>,
-    /// Number of recorded runs when that worker last ended one.
-    fastest_seen: u64,
-    /// True if that worker has ended a run of the previous batch, and of the current one.
-    has_fastest_worked: [bool; 2],
-    /// Last time at which work began after there was none.
-    resumed: Time,
+    /// The lines to all near workers, as one; `None` until one is measured.
+    near: Option<Line>,
     /// Kinds that belong to sessions of the current batch, and a number that no earlier batch has.
     batch_kinds: BTreeSet<Kind>,
     batch: u64,
+    /// Number of thunks that became ready without a pause, and the time when a task last ended.
+    pub(super) batch_thunks: u64,
+    pub(super) last_end: Time,
     /// Machines whose last programs have failed.
     suspects: BTreeMap<Option<PeerId>, Suspect>,
     /// True if two machines have agreed on a failure in the current batch.
@@ -54,28 +50,45 @@ impl TrackRecord {
     }
 
     pub(super) fn set_history(&mut self, history: History) {
-        (self.batch, self.fastest, self.history) = (history.runs(), history.fastest(), history);
-        self.fastest_seen = self.batch;
+        (self.batch, self.history) = (history.runs(), history);
     }
 
-    pub(super) fn fastest(&self) -> Option<PeerId> {
-        self.fastest
+    /// Records the speed that a machine has measured for itself. That of a volunteer may be a lie to attract work, so it
+    /// counts only up to the speed of this machine.
+    pub(super) fn hear(&mut self, claimant: &Claimant) {
+        let speed = Speed::claimed(claimant.capabilities.speed_permille);
+        let own = self.history.speed(None);
+        let speed = speed.map(|it| if claimant.cohort.is_some() { it.min(own) } else { it });
+        self.history.hear(claimant.peer, speed);
     }
 
-    /// Returns the time from which a claim of the fastest worker is expected; `None` if it has not worked lately.
-    pub(super) fn fastest_expected(&self) -> Option<Time> {
-        self.has_fastest_worked.contains(&true).then_some(self.resumed)
+    pub(super) fn near(&self) -> &Line {
+        self.near.as_ref().unwrap_or(&Line::NEAR)
     }
 
-    pub(super) fn resume(&mut self, now: Time) {
-        self.resumed = now;
+    /// Applies a measurement to the line of a worker, and to that of all near ones.
+    pub(super) fn measure_line(
+        &mut self,
+        worker: Option<&mut Claimant>,
+        measure: impl Fn(&mut Line),
+    ) {
+        let Some(Claimant { line, .. }) = worker else { return };
+        measure(line);
+        if !line.is_slow() {
+            measure(self.near.get_or_insert(Line::NEAR));
+        }
     }
 
-    pub(super) fn begin_batch(&mut self) {
-        self.has_real_failures = false;
-        self.has_fastest_worked = [self.has_fastest_worked[1], false];
-        std::mem::take(&mut self.batch_kinds).into_iter().for_each(|it| self.run_times.remove(it));
-        self.batch = self.history.runs();
+    /// Counts a new thunk, in the current batch or as the first of the next one.
+    pub(super) fn count_thunk(&mut self, now: Time, is_only: bool) {
+        if is_only && self.last_end + limits::BATCH_PAUSE <= now {
+            (self.batch, self.batch_thunks, self.has_real_failures) =
+                (self.history.runs(), 0, false);
+            std::mem::take(&mut self.batch_kinds)
+                .into_iter()
+                .for_each(|it| self.run_times.remove(it));
+        }
+        self.batch_thunks += 1;
     }
 
     /// Gives a task a kind of its session, unless its output has a type. Commands resemble only those of their series.
@@ -89,12 +102,17 @@ impl TrackRecord {
         }
     }
 
-    pub(super) fn reputations(&self) -> &Reputations {
-        &self.reputations
-    }
-
-    pub(super) fn reputations_mut(&mut self) -> &mut Reputations {
-        &mut self.reputations
+    /// Returns the health of a machine, from all its failures.
+    pub(super) fn health(&self, now: Time, peer: Option<PeerId>) -> Health {
+        let is_suspect = |it: &Suspect| it.failures_in_a_row > 1 && it.unconfirmed > 0;
+        match self.reputations.trust(now, peer) {
+            Trust::Nothing(until) => Health::Resting(until),
+            _ if peer.is_some() && self.suspects.get(&peer).is_some_and(is_suspect) => {
+                Health::Suspect
+            }
+            Trust::Probe => Health::Recovering,
+            Trust::Full => Health::Good,
+        }
     }
 
     pub(super) fn run_times(&self) -> &RunTimeTable {
@@ -102,7 +120,8 @@ impl TrackRecord {
     }
 
     pub(super) fn speed_permille(&self, peer: Option<PeerId>) -> u64 {
-        self.reputations.get(peer).map_or(1000, |reputation| reputation.speed_permille)
+        let claimed = || self.history.speed(peer).permille();
+        self.reputations.get(peer).map_or_else(claimed, |reputation| reputation.speed_permille)
     }
 
     pub(super) fn has_failed(&self, name: ThunkName, peer: Option<PeerId>) -> bool {
@@ -113,13 +132,6 @@ impl TrackRecord {
     pub(super) fn measure(&mut self, now: Time, task: &Task, peer: Option<PeerId>, took: Span) {
         self.run_times.record(task.kind, took);
         self.history.record(task.step, peer, took);
-        let runs = self.history.runs();
-        let known = self.fastest.filter(|_| runs <= self.fastest_seen + FASTEST_ABSENCE);
-        let speed = |peer: &PeerId| self.history.speed(Some(*peer)).permille();
-        self.fastest = known.into_iter().chain(peer).max_by_key(speed);
-        if peer.is_some() && peer == self.fastest {
-            (self.fastest_seen, self.has_fastest_worked[1]) = (runs, true);
-        }
         self.update_speed(now, peer);
     }
 
@@ -170,6 +182,7 @@ impl TrackRecord {
         if self.suspects.len() >= limits::SCORES_KEPT {
             self.suspects.retain(|_, suspect| suspect.unconfirmed > 0);
         }
+        self.reputations.mark_changed(peer);
         let failures = &mut self.suspects.entry(peer).or_default().failures_in_a_row;
         *failures = failures.saturating_add(1 + u32::from(has_fault));
         *failures > 1
@@ -191,15 +204,11 @@ impl TrackRecord {
 
     pub(super) fn add_unconfirmed(&mut self, peer: Option<PeerId>) {
         self.suspects.entry(peer).or_default().unconfirmed += 1;
+        self.reputations.mark_changed(peer);
     }
 
     pub(super) fn remove_unconfirmed(&mut self, peer: Option<PeerId>) {
         self.change_suspect(peer, |suspect| suspect.unconfirmed -= 1);
-    }
-
-    /// Returns true if a machine is suspect, and another one is about to show whether rightly so.
-    pub(super) fn is_on_trial(&self, peer: Option<PeerId>) -> bool {
-        self.suspects.get(&peer).is_some_and(|it| it.failures_in_a_row > 1 && it.unconfirmed > 0)
     }
 
     /// Returns the number of failures that wait for another machine.
@@ -210,6 +219,7 @@ impl TrackRecord {
     fn change_suspect(&mut self, peer: Option<PeerId>, change: impl FnOnce(&mut Suspect)) {
         let Some(suspect) = self.suspects.get_mut(&peer) else { return };
         change(suspect);
+        self.reputations.mark_changed(peer);
         if *suspect == Suspect::default() {
             self.suspects.remove(&peer);
         }

@@ -15,12 +15,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Effect;
 use super::claimant::Claimant;
 use super::deferrals::{Deferrals, Deferred, runs_of};
-use super::doubts::Doubts;
-use super::schedule::CHECKED_MAX;
 use super::task::Task;
+use super::{CHECKED_MAX, Effect};
 use crate::disclosure::Audience;
 use crate::limits;
 use crate::name::ThunkName;
@@ -116,20 +114,16 @@ pub(super) struct Verifier {
     volunteers: Volunteers,
     /// Unfinished runs that have an audience. All trusted members may get the others.
     cases: BTreeMap<RunId, Case>,
-    /// Runs that any volunteer may get, and some that it no longer may.
-    unanswered: BTreeSet<RunId>,
     /// Runs that have ballots, by the volunteers of those.
     by_author: BTreeSet<(PeerId, RunId)>,
-    pub(super) doubts: Doubts,
+    /// Runs that volunteers have left to others, with the times of that.
+    doubts: BTreeMap<RunId, Time>,
     deferred: Deferrals,
     /// Further disputes of volunteers that are on trial. One is heard if the trial excuses the volunteer.
     #[expect(clippy::vec_box, reason = "effects carry them in boxes")]
     postponed: BTreeMap<PeerId, Vec<Box<Dispute>>>,
     /// Volunteers that have returned outputs for a portable step that fails on a trusted member.
     refuted: BTreeSet<PeerId>,
-    /// Time since which only new volunteers claim public work.
-    unserved_since: Option<Time>,
-    admits_newcomers: bool,
 }
 
 impl Verifier {
@@ -164,20 +158,8 @@ impl Verifier {
         changes
     }
 
-    /// Notes that these runs have lost a lease, or that any may have.
-    pub(super) fn on_leases_ended(&mut self, runs: Option<Vec<RunId>>) {
-        let Some(runs) = runs else {
-            self.doubts.wake_all();
-            return self.deferred.wake_all();
-        };
-        for run in runs {
-            self.doubts.wake(run);
-            self.deferred.wake(run);
-        }
-    }
-
-    pub(super) fn has_deferred(&self) -> bool {
-        !self.deferred.is_empty()
+    pub(super) fn on_lease_ended(&mut self, run: RunId) {
+        self.deferred.wake(run);
     }
 
     /// Returns the number of cores that a volunteer's leases may have, while it is served.
@@ -185,56 +167,16 @@ impl Verifier {
         if self.deferred.is_ahead(peer) { 0 } else { self.volunteers.allowance(peer) }
     }
 
-    pub(super) fn admits_newcomers(&self) -> bool {
-        self.admits_newcomers
-    }
-
-    /// Sets whether new volunteers are served.
-    pub(super) fn admit_newcomers(&mut self, admits: bool) {
-        self.admits_newcomers = admits;
-    }
-
-    /// Records whether only new volunteers claim public work; `None` if none of them waits for any. Returns the time
-    /// from which they are served like all claimants.
-    pub(super) fn set_unserved(&mut self, now: Time, is_unserved: Option<bool>) -> Option<Time> {
-        self.admits_newcomers = false;
-        if is_unserved == Some(false) || self.cases.is_empty() {
-            self.unserved_since = None;
-        }
-        let since = (is_unserved == Some(true)).then(|| *self.unserved_since.get_or_insert(now))?;
-        // A proven volunteer may be about to claim.
-        let wait = if self.volunteers.has_proven() { limits::PROVEN_AWAITED } else { Span::ZERO };
-        Some(since + wait)
-    }
-
-    /// Returns the oldest run that any volunteer may get.
-    pub(super) fn first_public(&mut self) -> Option<RunId> {
-        while !self.is_unanswered(*self.unanswered.first()?) {
-            self.unanswered.pop_first();
-        }
-        self.unanswered.first().copied()
-    }
-
-    fn is_unanswered(&self, run: RunId) -> bool {
-        self.is_public(run) && !self.has_ballots(run) && !self.deferred.contains(run)
-    }
-
-    pub(super) fn audience(&self, run: RunId) -> Option<&Arc<Audience>> {
-        self.cases.get(&run)?.audience.as_ref()
-    }
-
     /// Limits a new run to an audience.
     pub(super) fn open(&mut self, run: RunId, thunk: &Thunk, audience: Arc<Audience>) {
         let work = audience.is_public(thunk).then(|| Work::of(thunk, audience.is_of_build()));
         let work = work.filter(|it| !self.volunteers.is_closed(*it));
         self.cases.insert(run, Case { audience: Some(audience), work, ..Case::default() });
-        self.unanswered.extend(work.map(|_| run));
     }
 
     /// Forgets a run that has ended or was stopped.
     pub(super) fn close(&mut self, run: RunId, has_program_failed: bool) {
-        self.unanswered.remove(&run);
-        self.doubts.remove(run);
+        self.doubts.remove(&run);
         self.deferred.remove(run);
         let Some(case) = self.cases.remove(&run) else { return };
         self.deferred.wake_for_check(run);
@@ -271,7 +213,11 @@ impl Verifier {
     }
 
     pub(super) fn is_doubted(&self, run: RunId) -> bool {
-        self.doubts.since(run).is_some()
+        self.doubts.contains_key(&run)
+    }
+
+    pub(super) fn doubts(&self) -> impl Iterator<Item = (RunId, Time)> {
+        self.doubts.iter().map(|(run, since)| (*run, *since))
     }
 
     /// Returns true if a claimant may get a run.
@@ -306,7 +252,7 @@ impl Verifier {
         if self.volunteers.is_accused(ballot.peer) {
             case.drawn = None;
             // This machine runs it if no other one can.
-            self.doubts.renew(run, now);
+            self.doubts.entry(run).or_insert(now);
             return Triage::Discard;
         }
         // A replica is never deferred, or two volunteers could each wait for the other's.
@@ -318,8 +264,9 @@ impl Verifier {
         let missing = self.volunteers.missing_for(work);
         let checks = match missing {
             0 => self.checks_beside(run, runs_of(&self.by_author, ballot.peer), |_| true),
-            _ => self
-                .checks_beside(run, self.doubts.runs(), |it| it.is_some_and(|it| it.is_like(work))),
+            _ => self.checks_beside(run, self.doubts.keys().copied(), |it| {
+                it.is_some_and(|it| it.is_like(work))
+            }),
         };
         if checks.len() < missing.max(1) as usize {
             return Triage::Weigh;
@@ -370,7 +317,6 @@ impl Verifier {
                 may_wait(it) && it.checks.last().is_some_and(|it| is_open(*it))
             });
         }
-        self.unanswered.extend(due.iter().map(|(run, _)| *run));
         for (run, _) in due.iter().filter(|(_, it)| !has_lease(it.lease)) {
             self.cases.entry(*run).and_modify(|it| it.drawn = None);
         }
@@ -486,7 +432,7 @@ impl Verifier {
         for (run, case) in &mut self.cases {
             if case.work.take_if(|work| self.volunteers.is_closed(*work)).is_some() {
                 varying.push(*run);
-                self.doubts.renew(*run, now);
+                self.doubts.entry(*run).or_insert(now);
             }
         }
         varying
@@ -499,11 +445,8 @@ impl Verifier {
         let authors =
             self.cases.iter().flat_map(|(run, case)| case.ballots.iter().map(|it| (it.peer, *run)));
         debug_assert_eq!(self.by_author, authors.collect());
-        debug_assert!(self.doubts.runs().all(|run| self.cases.contains_key(&run)));
+        debug_assert!(self.doubts.keys().all(|run| self.cases.contains_key(run)));
         debug_assert!(self.cases.keys().all(is_unfinished));
-        let mut unanswered = self.cases.keys().filter(|run| self.is_unanswered(**run));
-        debug_assert!(unanswered.all(|run| self.unanswered.contains(run)));
-        debug_assert!(self.unanswered.iter().all(|run| self.cases.contains_key(run)));
         let has_no_ballot = |run| self.cases.get(&run).is_some_and(|it| it.ballots.is_empty());
         debug_assert!(self.deferred.iter().all(|(run, _)| has_no_ballot(run)));
     }

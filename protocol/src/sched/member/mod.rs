@@ -27,6 +27,7 @@ use crate::limits;
 use crate::sched::claim::{self, Claims};
 use crate::sched::lease::{self, LeasePolicy, Leases};
 use crate::sched::offer::{self, OfferDelays, Offerer};
+pub use crate::sched::simulation::Simulation;
 use crate::time::{Span, Time};
 use crate::wire::claim::Capabilities;
 use crate::wire::offer::{Offer, ResourceClass};
@@ -94,19 +95,6 @@ impl Settings {
     pub fn of(me: Capabilities, seed: u64) -> Self {
         Self { me, seed, delays: OfferDelays::default(), claim_spread: limits::CLAIM_SPREAD }
     }
-}
-
-/// Options for a simulator, whose streams and gossip lose nothing.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Simulation {
-    /// True if the member sends no heartbeats and expects none. The driver reports workers that are
-    /// [gone](lease::Input::Silent), and calls [`Member::handle_timeout`] before any input of the same
-    /// microsecond.
-    pub is_quiet: bool,
-    /// True if the member keeps an offer until it is withdrawn, so that the driver may omit repetitions.
-    pub keeps_offers: bool,
-    /// True if the driver places every ready thunk, with [`lease::Input::Place`].
-    pub is_directed: bool,
 }
 
 /// The half that leases work to others.
@@ -204,6 +192,13 @@ impl Member {
         for machine in own.into_iter().chain([self.claims.capabilities_mut()]) {
             (machine.cores, machine.memory_mib) = (machine.cores.max(cores), memory_mib);
         }
+    }
+
+    /// Changes the [measured speed](Capabilities::with_speed) of this machine. Requesters learn it with the next claim.
+    pub fn set_speed(&mut self, permille: u32) {
+        let machine = self.claims.capabilities_mut();
+        *machine = machine.with_speed(permille);
+        self.requester.iter_mut().for_each(|it| it.leases.set_speed(permille));
     }
 
     /// Applies one input and appends its effects.

@@ -57,10 +57,10 @@ fn moves_and_copies_need_a_slot_of_their_session_whatever_others_have_queued() {
         if has_started {
             bench.receive(1, FromWorker::Started(lease));
         }
-        assert_eq!(bench.pass(limits::LATE_RUN_TIME_MIN + limits::LEASE_STALE).claimants(), []);
+        assert_eq!(bench.pass(limits::LATE_RUN_TIME_MIN + RESTART_GAIN).claimants(), []);
         bench.receive(1, FromWorker::Window(Window::default()));
         bench.send(Input::SessionSlots(OTHER, 0)).ready_in(OTHER, 1);
-        bench.send(Input::SessionSlots(ONE, 1)).pass(limits::LEASE_STALE);
+        bench.send(Input::SessionSlots(ONE, 1)).pass(RESTART_GAIN);
         assert_eq!((bench.one().1, bench.leases.own_cores()), (name, 1));
     }
 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::sched::estimate::Kind;
 use crate::sched::history::Step;
+use crate::wire::claim::progress_mark;
 
 /// Returns a machine that remembers these steps with their seconds here, and workers with these speeds in percent.
 fn remembering(steps: &[(&str, u64)], speeds: &[u64]) -> Bench {
@@ -19,7 +20,7 @@ fn remembering(steps: &[(&str, u64)], speeds: &[u64]) -> Bench {
         }
     }
     let mut bench = Bench::new();
-    bench.send(Input::History(Box::new(history)));
+    bench.send(Input::History(Box::new(history))).send(Input::Members(speeds.len()));
     bench
 }
 
@@ -52,25 +53,18 @@ fn a_slow_worker_gets_only_what_a_fast_one_would_finish_later() {
 }
 
 #[test]
-fn a_long_step_waits_briefly_for_a_fast_worker_that_has_worked_lately() {
-    let after = |has_worked: bool, wait_ms: u64, claims: bool| {
+fn a_long_step_waits_briefly_for_a_fast_worker_and_not_again_if_that_is_gone() {
+    let waiting = |members| {
         let mut bench = remembering(&[("a.o", 4), ("long.o", 8)], &[400]);
-        if has_worked {
-            bench.open(1, 1, 0).ready("a.o");
-            let (lease, name) = bench.one();
-            bench.pass(Span::from_s(1)).receipt(1, lease, Ok(reduced(name)));
-            bench.send(Input::Closed(StreamId(1)));
-        }
-        bench.pass(Span::from_s(60)).send(Input::OwnSlots(1)).ready("long.o");
-        bench.pass(Span::from_ms(wait_ms));
-        if claims {
-            bench.open(1, 1, 0);
-        }
-        bench.claimants()
+        bench.send(Input::Members(members)).send(Input::OwnSlots(1)).ready("long.o");
+        bench
     };
-    assert_eq!(after(true, 400, true), [stream(1)]);
-    assert_eq!(after(true, 500, false), [ClaimantId::Own]);
-    assert_eq!(after(false, 0, false), [ClaimantId::Own]);
+    assert_eq!(waiting(1).pass(Span::from_ms(400)).open(1, 1, 0).claimants(), [stream(1)]);
+    assert_eq!(waiting(0).claimants(), [ClaimantId::Own]);
+    let mut bench = waiting(1);
+    assert_eq!(bench.pass(Span::from_ms(500)).claimants(), [ClaimantId::Own]);
+    bench.send(Input::Stop(RunId(0))).pass(Span::from_s(60)).ready("long.o");
+    assert_eq!(bench.claimants(), [ClaimantId::Own]);
 }
 
 #[test]
@@ -131,5 +125,63 @@ fn many_slow_workers_leave_thunks_to_a_fast_one_even_behind_a_relay() {
         bench.receive(1, FromWorker::Started(lease)).ready("b.o");
         assert_eq!(bench.pass(Span::from_s(1)).claimants(), []);
         assert_eq!(bench.receipt(1, lease, Ok(reduced(name))).claimants(), [stream(1)]);
+    }
+}
+
+impl Bench {
+    pub(super) fn open_claiming(&mut self, number: u64, slots: u32, permille: u32) -> &mut Self {
+        let (capabilities, window) = (MACHINE.with_speed(permille), Window { slots, prefetch: 0 });
+        let open = Open { capabilities, window, holds: BTreeSet::from([progress_mark()]) };
+        self.send(Input::Opened(StreamId(number), peer(number), open))
+    }
+}
+
+#[test]
+fn the_first_build_goes_to_the_machines_that_claim_to_be_fastest() {
+    let mut bench = Bench::new();
+    bench.leases.set_speed(1000);
+    bench.send(Input::OwnSlots(1)).open_claiming(1, 2, 700).open_claiming(2, 2, 1600);
+    bench.pass(limits::CLAIM_SPREAD);
+    for label in ["a.o", "b.o", "c.o"] {
+        bench.ready(label);
+    }
+    assert_eq!(bench.claimants(), [stream(2), stream(2), ClaimantId::Own]);
+}
+
+#[test]
+fn a_run_that_has_just_started_moves_to_a_much_faster_machine_but_not_to_a_similar_one() {
+    for (permille, moved) in [(1300, 0), (3000, 1)] {
+        let mut bench = Bench::new();
+        bench.leases.set_speed(1000);
+        bench.send(Input::OwnSlots(1)).ready("a.o");
+        bench.open_claiming(1, 1, permille).pass(Span::from_ms(100));
+        assert_eq!(bench.leases.counts().leased, 1 + moved);
+    }
+}
+
+#[test]
+fn runs_overrule_a_false_claim_and_a_new_claim_does_not_bring_it_back() {
+    let mut bench = Bench::new();
+    bench.open_claiming(1, 1, 1100).open_claiming(2, 1, 8000).pass(limits::CLAIM_SPREAD);
+    let mut on_liar = Vec::new();
+    for round in 0..12 {
+        bench.open_claiming(2, 1, 8000).pass(limits::CLAIM_SPREAD).effects.clear();
+        let labels = ["a.o", "b.o", "c.o", "d.o", "e.o", "f.o", "g.o", "h.o", "i.o", "j.o"];
+        labels.iter().take(if round < 6 { 10 } else { 1 }).for_each(|it| _ = bench.ready(it));
+        let ends = bench.work_off(&[1, 2], |worker, _| Some(Span::from_s(worker * worker)));
+        on_liar.push(ends.iter().filter(|(worker, _)| *worker == 2).count());
+    }
+    assert_eq!(on_liar[6..], [0; 6], "{on_liar:?}");
+}
+
+#[test]
+fn a_volunteer_is_believed_to_be_slower_than_this_machine_but_not_faster() {
+    for (permille, believed) in [(500, 500), (u32::MAX, 1200)] {
+        let mut bench = Bench::new();
+        bench.leases.set_speed(1200);
+        let mut volunteer = super::verifier::volunteer(1);
+        volunteer.capabilities = MACHINE.with_speed(permille);
+        bench.leases.schedule.record.hear(&volunteer);
+        assert_eq!(bench.leases.history().speed(Some(peer(1))).permille(), believed);
     }
 }

@@ -25,7 +25,7 @@ fn a_link_is_not_late_because_compiles_are_faster() {
     bench.ready("program");
     let (link, _) = bench.one();
     bench.receive(1, FromWorker::Started(link)).open(2, 1, 0);
-    bench.pass(limits::LATE_RUN_TIME_MIN + limits::LEASE_STALE);
+    bench.pass(limits::LATE_RUN_TIME_MIN + RESTART_GAIN);
     assert_eq!(bench.granted_leases(), []);
 }
 
@@ -39,7 +39,7 @@ fn a_late_run_gets_a_second_copy_and_the_first_receipt_wins() {
         .open(2, 1, 0)
         .pass(limits::LATE_RUN_TIME_MIN - Span::from_us(1));
     assert_eq!(bench.granted_leases(), []);
-    bench.pass(limits::LEASE_STALE);
+    bench.pass(RESTART_GAIN);
     let (second, again) = bench.one();
     assert_eq!(again, name);
     bench.receive(2, FromWorker::Started(second)).pass(Span::from_ms(1));
@@ -70,7 +70,7 @@ fn late_copies_runs_of_slow_machines_early_and_one_at_a_time() {
         // The second machine was measured to take two and a half times as long as others.
         bench.send(Input::Closed(StreamId(1))).open(2, 2, 0);
         for _ in 0..50 {
-            bench.leases.schedule.record.reputations_mut().record_success(
+            bench.leases.schedule.record.reputations.record_success(
                 bench.now,
                 Some(peer(2)),
                 Span::from_s(10),
@@ -86,10 +86,7 @@ fn late_copies_runs_of_slow_machines_early_and_one_at_a_time() {
             later = Some(thunk);
         }
         // There are slots for both copies, but a tenth of the slots is less than two.
-        bench
-            .pass(limits::LATE_RUN_TIME_MIN + Span::from_ms(100))
-            .open(3, 4, 0)
-            .pass(limits::LEASE_STALE);
+        bench.pass(limits::LATE_RUN_TIME_MIN + Span::from_ms(100)).open(3, 4, 0).pass(RESTART_GAIN);
         let granted = bench.granted_leases();
         let expected = [(stream(3), later)];
         let seen: Vec<_> =
@@ -153,7 +150,7 @@ fn a_queued_lease_moves_to_an_idle_slot() {
     bench
         .receive(1, FromWorker::Started(granted[0].1))
         .open(2, 1, 0)
-        .pass(limits::LEASE_STALE.saturating_mul(2));
+        .pass(RESTART_GAIN.saturating_mul(2));
     let moved = bench.granted_leases();
     assert_eq!(moved.len(), 1);
     assert_eq!((moved[0].0, moved[0].2), (stream(2), granted[1].2));
@@ -169,7 +166,7 @@ fn a_queued_lease_gets_an_idle_slot_before_the_copy_of_a_late_run() {
     let (late, _) = bench.one();
     bench.receive(1, FromWorker::Started(late)).pass(limits::LATE_RUN_TIME_MIN).ready("waits.o");
     let (_, waiting) = bench.one();
-    bench.open(2, 1, 0).pass(limits::LEASE_STALE / 2);
+    bench.open(2, 1, 0).pass(RESTART_GAIN / 2);
     assert_eq!(bench.one().1, waiting);
     assert_eq!(bench.leases.counts().speculated, 0);
 }
@@ -191,10 +188,9 @@ fn is_moved(usual: Span, remembered: bool, waited: Span) -> bool {
 
 #[test]
 fn a_lease_with_a_long_predicted_wait_is_moved_at_once() {
-    let stale = limits::LEASE_STALE;
+    let stale = RESTART_GAIN;
     let long = stale.saturating_mul(4);
     assert!(is_moved(long, false, stale / 2));
     assert!(!is_moved(stale, false, stale / 2), "its slot will be free soon");
-    assert!(!is_moved(long, true, stale / 2), "the run time is unknown");
-    assert!(is_moved(long, true, stale));
+    assert!(is_moved(stale, true, stale / 2), "a cached result says nothing about the run time");
 }

@@ -100,7 +100,7 @@ fn kept_outputs_come_down_only_when_no_worker_can_read_them() {
     assert_eq!(bench.claimants(), [stream(2)]);
     bench.send(Input::Closed(StreamId(1))).send(Input::Closed(StreamId(2)));
     assert_eq!(bench.claimants(), [], "a worker may claim it");
-    bench.pass(limits::HOLDER_WAIT + limits::LEASE_STALE);
+    bench.pass(limits::HOLDER_WAIT + RESTART_GAIN);
     assert_eq!((bench.copied(), bench.claimants()), (vec![made], vec![ClaimantId::Own]));
 }
 
@@ -131,7 +131,7 @@ fn a_thunk_waits_briefly_for_the_worker_that_has_its_result() {
     assert_eq!(bench.claimants(), []);
     assert_eq!(bench.open_keeper(2, 1).claimants(), [stream(2)]);
     bench.ready_reading(&[], known);
-    bench.pass(limits::HOLDER_WAIT + limits::LEASE_STALE);
+    bench.pass(limits::HOLDER_WAIT + RESTART_GAIN);
     assert_eq!(bench.claimants(), [ClaimantId::Own]);
 }
 
@@ -140,7 +140,7 @@ fn an_idle_slot_of_this_machine_takes_over_a_lease_that_waits_for_inputs() {
     let mut bench = Bench::speculating(SpeculationName::None);
     bench.open(1, 4, 0).ready("a");
     let (_, name) = bench.one();
-    bench.send(Input::OwnSlots(1)).pass(limits::LEASE_STALE.saturating_mul(2));
+    bench.send(Input::OwnSlots(1)).pass(RESTART_GAIN.saturating_mul(2));
     let granted = bench.granted_leases();
     assert!(matches!(granted[..], [(ClaimantId::Own, _, moved)] if moved == name), "{granted:?}");
 }
@@ -201,7 +201,7 @@ fn a_slow_line_never_makes_a_build_slower_than_alone() {
         let [run_time, transfer] = [(); 2].map(|()| Span::from_ms(10 << random.below(10)));
         let (alone, shared) =
             (makespan(thunks, run_time, None), makespan(thunks, run_time, Some(transfer)));
-        let slack = limits::LEASE_STALE.saturating_mul(2);
+        let slack = RESTART_GAIN.saturating_mul(2);
         assert!(
             shared <= alone + slack,
             "{seed}: {thunks} x {run_time:?} behind {transfer:?}: {shared:?}"

@@ -73,7 +73,7 @@ fn the_result_of_a_new_volunteer_waits_for_a_trusted_run() {
     let mut verifier = Verifier::default();
     let task = open(&mut verifier, 0);
     assert!(!cast(&mut verifier, &task, 1, false));
-    assert_eq!(verifier.doubts.next_unattended(RunId(0)), Some((task.run, Time::ZERO)));
+    assert_eq!(verifier.doubts().next(), Some((task.run, Time::ZERO)));
     let confirmed = Effect::Verify(Verification::Confirmed(peer(1), Span::ZERO));
     assert_eq!(run_trusted(&mut verifier, &task), [confirmed]);
     verifier.check_invariants(|_| false);

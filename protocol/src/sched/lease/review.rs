@@ -1,0 +1,347 @@
+//! A review gives the slots that no task wants to the leases that would [finish](super::finish) sooner there.
+//!
+//! | remedy | lease |
+//! |---|---|
+//! | move | it has not started, or has only just started on a much slower machine |
+//! | copy | its machine is much slower, its owner has returned, or its outputs are slow to arrive |
+//! | trial | it is [late](super::lateness). It may be stuck or just long, so this copy has a limited time |
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::LeaseEvent;
+use super::claimant::{Claimant, ClaimantId};
+use super::eligibility::{can_start, could_run, eligible};
+use super::finish::{Estimator, is_clearly_sooner};
+use super::lateness::Lateness;
+use super::probation::newcomers;
+use super::schedule::Schedule;
+use super::task::{ActiveLease, Task};
+use super::timers::Timer;
+use super::tuning::{
+    DOUBT, PATIENCE_DIVISOR, RESTART_GAIN, REVIEW_INTERVAL, REVIEW_PER_LEASE, RIVALS, TRIAL_TIME,
+};
+use crate::limits;
+use crate::sched::history::Work;
+use crate::sched::speculation::{Overview, Speculation};
+use crate::time::{Span, Time};
+use crate::wire::claim::LeaseId;
+use crate::wire::offer::ResourceClass;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Remedy {
+    Move,
+    Copy,
+    /// With the time that it gets.
+    Trial(Span),
+}
+
+/// Expected course of a lease.
+struct Outlook {
+    lease: LeaseId,
+    work: Work,
+    /// Time until its result is here.
+    left: Span,
+    /// True if it waits for its inputs or outputs, as it would on most other workers.
+    is_in_transfer: bool,
+    /// Set if it is late.
+    urgency: Option<Span>,
+    /// True if its task may get a further copy, and if that may be a trial.
+    may_copy: (bool, bool),
+}
+
+pub(super) struct Reviewer {
+    policy: Box<dyn Speculation>,
+    next: Option<Time>,
+    /// End of the pause after the last review.
+    rest: Time,
+    /// Leases by class that an idle worker would have got at the last review.
+    pub(super) wanted: BTreeMap<ResourceClass, u32>,
+    /// Number of leases in transfer that a further slot of this machine would have got.
+    pub(super) in_transfer: u32,
+}
+
+impl Reviewer {
+    pub(super) fn new(policy: Box<dyn Speculation>) -> Self {
+        Self { policy, next: None, rest: Time::ZERO, wanted: BTreeMap::new(), in_transfer: 0 }
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        self.next
+    }
+
+    /// Schedules a review after a change, if slots may be left.
+    pub(super) fn schedule(&mut self, s: &Schedule) {
+        if s.table.leases().is_empty() || s.ready() > 0 && s.table.claimants.idle().next().is_none()
+        {
+            self.wanted.clear();
+            (self.next, self.in_transfer) = (None, 0);
+            return;
+        }
+        let at = match self.policy.is_eager(s.record.batch_thunks) {
+            true => self.rest.max(s.now),
+            false => self.rest.max(s.now + REVIEW_INTERVAL),
+        };
+        self.next = Some(self.next.map_or(at, |next| next.min(at)));
+    }
+
+    /// Reviews all leases. The slots of workers are left alone while `is_directed` and the driver has tasks for them.
+    pub(super) fn review(&mut self, s: &mut Schedule, is_directed: bool) {
+        let (mut outlooks, overview, steady) = self.outlooks(s);
+        // Leases that have not started come first: a move wastes nothing.
+        outlooks.sort_by_cached_key(|it| {
+            let has_started = s.table.lease(it.lease).is_some_and(|it| it.started.is_some());
+            (has_started, Reverse((it.urgency, it.left)))
+        });
+        self.wanted.clear();
+        self.in_transfer = 0;
+        let mut copies = self.policy.copies_max(&overview).saturating_sub(overview.copies);
+        let leased = s.counts.leased;
+        for mut outlook in outlooks {
+            outlook.urgency = outlook.urgency.filter(|_| copies > 0);
+            let Some(case) = Case::new(s, &*self.policy, &overview, &outlook) else { continue };
+            let best = case.best(is_directed && s.ready() > 0);
+            match best {
+                Some((to, remedy)) => {
+                    copies = copies.saturating_sub((remedy != Remedy::Move).into());
+                    apply(s, outlook.lease, to, remedy);
+                }
+                None if case.wants_a_worker() => {
+                    *self.wanted.entry(case.task.class).or_default() += 1
+                }
+                None => self.in_transfer += u32::from(case.wants_this_machine()),
+            }
+        }
+        self.rest = s.now + REVIEW_PER_LEASE.saturating_mul(s.table.leases().len() as u64);
+        let steady = if s.counts.leased > leased { Span::ZERO } else { steady };
+        self.next = Some(self.rest.max(s.now + steady.max(REVIEW_INTERVAL)));
+    }
+
+    /// Returns the outlooks of the newest lease of each task, and the time for which they hold if nothing happens.
+    fn outlooks(&self, s: &Schedule) -> (Vec<Outlook>, Overview, Span) {
+        let e = Estimator { s, knows_speeds: self.policy.follows_progress() };
+        let mut lateness = Lateness::new(s, &*self.policy);
+        let (mut outlooks, mut steady) = (Vec::new(), limits::RUN_TIME_MAX);
+        // While tasks wait, few slots are idle, and those may be of no use for any lease.
+        let idle = Vec::from_iter(s.table.claimants.idle().take(RIVALS));
+        let is_of_use = |task| idle.len() == RIVALS || idle.iter().any(|it| could_run(s, task, it));
+        for parties in s.table.leases().keys().filter_map(|id| s.table.parties(*id)) {
+            let (lease, task, holder) = parties;
+            if task.leases.last() != Some(&lease.id) || s.ready() > 0 && !is_of_use(task) {
+                continue;
+            }
+            let (work, waited) = (e.work_so_far(lease, task, holder), s.now - lease.at);
+            let run_time = work.time_at(e.speed(holder));
+            let (left, is_in_transfer) = match (lease.started, &lease.pending) {
+                (None, None) => {
+                    // What is overdue is expected to take as long again.
+                    let queue = e.queue_wait(task, holder);
+                    let wait = queue.unwrap_or_default().max(waited);
+                    let left = wait + e.transfers(task, Some(holder)) + run_time;
+                    (left, queue.is_none())
+                }
+                (_, pending) => (e.time_left(lease, task, holder), pending.is_some()),
+            };
+            // The newest copy must have run for much longer than those before it had when it began.
+            let first = s.table.copies(task.run).next().map_or(lease.at, |it| it.at);
+            let may_copy = task.leases.len() < self.policy.copies_of_one()
+                && waited >= (lease.at - first).saturating_mul(limits::LEASE_COPY_PATIENCE);
+            let may_copy = (may_copy, may_copy && task.next_trial <= s.now);
+            let (urgency, until_late) = lateness.urgency(parties);
+            let stalled = lease.starved_since.or(lease.ended).map(|since| s.now - since);
+            let length = stalled.or(lease.started.map(|_| waited.max(run_time))).unwrap_or(waited);
+            steady = steady.min(length / PATIENCE_DIVISOR);
+            if until_late > Span::ZERO {
+                steady = steady.min(until_late);
+            }
+            let urgency = urgency.filter(|_| may_copy.1);
+            outlooks.push(Outlook {
+                lease: lease.id,
+                work,
+                left,
+                is_in_transfer,
+                urgency,
+                may_copy,
+            });
+        }
+        (outlooks, lateness.overview, steady)
+    }
+}
+
+/// One lease, for a comparison with idle slots.
+struct Case<'a> {
+    e: Estimator<'a>,
+    policy: &'a dyn Speculation,
+    overview: &'a Overview,
+    outlook: &'a Outlook,
+    lease: &'a ActiveLease,
+    task: &'a Task,
+    holder: &'a Claimant,
+}
+
+impl<'a> Case<'a> {
+    fn new(
+        s: &'a Schedule,
+        policy: &'a dyn Speculation,
+        overview: &'a Overview,
+        outlook: &'a Outlook,
+    ) -> Option<Self> {
+        let (lease, task, holder) = s.table.parties(outlook.lease)?;
+        let e = Estimator { s, knows_speeds: policy.follows_progress() };
+        Some(Self { e, policy, overview, outlook, lease, task, holder })
+    }
+
+    /// Returns the idle claimant that helps most. With `is_own_only`, that can only be this machine.
+    fn best(&self, is_own_only: bool) -> Option<(ClaimantId, Remedy)> {
+        let (s, task) = (self.e.s, self.task);
+        let wants_any = self.wants_a_worker() || self.outlook.is_in_transfer;
+        let may_help = |it: &&Claimant| !is_own_only && (wants_any || self.is_outpaced_by(it));
+        let workers = s.table.claimants.idle().filter(|it| !it.is_own()).take_while(may_help);
+        // The result of a new volunteer needs a second run, so it is the last resort.
+        let is_deserted = s.table.claimants.checkers(None).0 == 0 && s.table.own_slots(task) == 0;
+        let newcomers = newcomers(s).take_while(|it| is_deserted && task.is_public && may_help(it));
+        let own = s.table.claimants.of(None).filter(|it| it.idle() > 0);
+        let is_free = |it: &&Claimant| {
+            it.relieves_from <= s.now
+                && s.table.copies(task.run).all(|copy| copy.claimant != it.id)
+                && can_start(s, task, it)
+        };
+        let free = own.into_iter().chain(workers).chain(newcomers).filter(is_free);
+        let remedies =
+            free.take(RIVALS + task.tried.len()).filter_map(|to| Some((to, self.remedy(to)?)));
+        let best = remedies.min_by_key(|(to, _)| {
+            let work = self.outlook.work;
+            (task.tried.iter().rposition(|id| *id == to.id), self.e.time_on(task, work, to))
+        });
+        best.map(|(to, remedy)| (to.id, remedy))
+    }
+
+    fn is_outpaced_by(&self, other: &Claimant) -> bool {
+        self.e.speed(other).exceeds(self.e.speed(self.holder))
+    }
+
+    /// Returns true if an idle machine like the holder would help.
+    fn wants_a_worker(&self) -> bool {
+        let Outlook { work, is_in_transfer, urgency, .. } = *self.outlook;
+        let again = self.e.transfers(self.task, Some(self.holder))
+            + work.time_at(self.e.speed(self.holder));
+        urgency.is_some() || !is_in_transfer && self.shortcut(again).is_some()
+    }
+
+    /// Returns true if a further slot of this machine would spare a transfer.
+    fn wants_this_machine(&self) -> bool {
+        let s = self.e.s;
+        let helps = |own| eligible(s, self.task, own).is_ok() && self.remedy(own).is_some();
+        self.outlook.is_in_transfer && s.table.claimants.of(None).is_some_and(helps)
+    }
+
+    fn remedy(&self, to: &Claimant) -> Option<Remedy> {
+        let (e, task, Outlook { work, is_in_transfer, urgency, .. }) =
+            (self.e, self.task, self.outlook);
+        // A difference of speeds that chance explains is not worth a restart.
+        let speed = match self.is_outpaced_by(to) && to.cohort.is_none() {
+            true => e.speed(to),
+            false => e.speed(to).min(e.speed(self.holder)),
+        };
+        let again = e.transfers(task, Some(to)) + work.time_at(speed);
+        let has_shorter_way = !is_in_transfer || to.is_own() || self.is_warm(to);
+        if let Some(remedy) = self.shortcut(again).filter(|_| has_shorter_way) {
+            return Some(remedy);
+        }
+        let (usual, ran) = (e.time_on(task, e.work(task), to), self.lease.ran(e.s.now));
+        let is_taken = self.policy.takes(e.s.record.speed_permille(to.peer), self.overview);
+        if !self.policy.follows_progress() {
+            return (urgency.is_some() && is_taken).then_some(Remedy::Copy);
+        }
+        let time = usual.saturating_mul(2).max(ran.min(TRIAL_TIME)).max(ran / PATIENCE_DIVISOR);
+        let has_waited = self.lease.started.is_none() || usual <= ran;
+        let is_due = urgency.is_some() && is_taken && has_waited || self.is_doubted_by(to);
+        is_due.then_some(Remedy::Trial(time.max(limits::LATE_RUN_TIME_MIN)))
+    }
+
+    /// Returns the remedy if a new lease takes this long, and ends sooner even if nothing is wrong with the old one.
+    fn shortcut(&self, again: Span) -> Option<Remedy> {
+        let (lease, task, left) = (self.lease, self.task, self.outlook.left);
+        let again = again + RESTART_GAIN.saturating_mul(1 << task.restarts.min(20));
+        let is_placed = self.holder.standing.is_preferred || task.wish.known_at.is_some();
+        if is_placed
+            && lease.starved_since.is_none()
+            && self.holder.cores <= self.holder.window.slots
+        {
+            return None;
+        }
+        let is_single = task.leases.len() == 1;
+        if lease.started.is_none() && lease.pending.is_none() {
+            return (is_single && again <= left).then_some(Remedy::Move);
+        }
+        let may_copy = self.policy.follows_progress() || lease.pending.is_some();
+        let is_young = lease.ran(self.e.s.now) < again / DOUBT
+            && !lease.is_disturbed
+            && lease.pending.is_none();
+        (may_copy && self.outlook.may_copy.0 && is_clearly_sooner(again, left))
+            .then_some(if is_young && is_single { Remedy::Move } else { Remedy::Copy })
+    }
+
+    /// Returns true if a worker has the large inputs of a lease that waits for them, and waits for none itself.
+    fn is_warm(&self, to: &Claimant) -> bool {
+        self.lease.pending.is_none()
+            && self.task.heavy.iter().all(|name| to.holds.has_received(name))
+            && self.e.s.table.held_by(to).all(|it| it.started.is_some() || it.at == self.e.s.now)
+    }
+
+    /// Returns true if this machine would be done by now, and no runs have confirmed the speed of the worker. Without a
+    /// trial, the task may end later than without the worker.
+    fn is_doubted_by(&self, to: &Claimant) -> bool {
+        let (s, history) = (self.e.s, self.e.s.record.history());
+        let here = || self.e.work(self.task).time_at(to.standing.speed) + limits::LATE_RUN_TIME_MIN;
+        to.is_own()
+            && self.outlook.may_copy.1
+            && self.lease.pending.is_none()
+            && !self.holder.standing.is_preferred
+            && history.observed(self.holder.peer).may_trail(self.holder.standing.speed)
+            && is_clearly_sooner(here(), self.lease.ran(s.now))
+    }
+}
+
+fn apply(s: &mut Schedule, lease: LeaseId, to: ClaimantId, remedy: Remedy) {
+    let Some((old, task, _)) = s.table.parties(lease) else { return };
+    let (run, name, has_started) = (task.run, task.name, old.started.is_some());
+    if remedy == Remedy::Move {
+        if has_started {
+            s.cancel(lease)
+        } else {
+            _ = s.revoke(lease)
+        }
+        s.table.task_mut(run).into_iter().for_each(|task| task.restarts += 1);
+        s.counts.moved += 1;
+        s.report(LeaseEvent::Moved(name, to));
+    } else {
+        s.counts.speculated += 1;
+        s.report(LeaseEvent::Speculated(name, to));
+    }
+    let copy = s.grant(run, to).and_then(|id| s.table.lease_mut(id));
+    if let (Some(copy), Remedy::Trial(time)) = (copy, remedy) {
+        copy.trial = Some(time);
+        s.timers.set(s.now + time, Timer::Trial(copy.id));
+    }
+}
+
+/// Ends a trial whose time is over. Its task is long, or both machines are stuck, so the next trial comes much later and
+/// goes to another machine.
+pub(super) fn on_trial_due(s: &mut Schedule, id: LeaseId) {
+    let Some(copy) = s.table.lease(id).filter(|it| it.pending.is_none()) else { return };
+    let Some((time, first)) = copy.trial.zip(s.table.copies(copy.run).next()) else { return };
+    if first.id == id || first.starved_since.is_some() {
+        return;
+    }
+    let end = copy.started.map_or(copy.at + limits::START_TIMEOUT, |at| at + time);
+    if s.now < end {
+        return s.timers.set(end.min(s.now + time), Timer::Trial(id));
+    }
+    let (run, claimant, since) = (copy.run, copy.claimant, first.at);
+    s.cancel(id);
+    let Some(task) = s.table.task_mut(run) else { return };
+    task.tried.push(claimant);
+    let patience = limits::LEASE_COPY_PATIENCE.min(1 << (2 * task.tried.len().min(2) - 2));
+    task.next_trial = since + (s.now - since).saturating_mul(patience);
+}

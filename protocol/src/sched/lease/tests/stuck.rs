@@ -1,0 +1,100 @@
+//! A stuck run is repeated while a fitting slot idles, on any mesh.
+
+use super::*;
+use crate::random::Random;
+
+impl Bench {
+    /// Plays these workers until all tasks have ended. `time` is that of a run on a worker; `None` if it never ends.
+    /// Returns the workers and the times of the results.
+    pub(super) fn work_off(
+        &mut self,
+        workers: &[u64],
+        mut time: impl FnMut(u64, (Time, ThunkName)) -> Option<Span>,
+    ) -> Vec<(u64, Time)> {
+        let (mut due, mut ends, start) = (BTreeMap::new(), Vec::new(), self.now);
+        while self.leases.load().1 > 0 {
+            assert!(self.now - start < Span::from_s(24 * 3600), "{:?}", self.leases.counts());
+            for (claimant, lease, name) in self.granted_leases() {
+                let ClaimantId::Stream(StreamId(worker)) = claimant else { unreachable!() };
+                self.receive(worker, FromWorker::Started(lease));
+                let end = time(worker, (self.now, name)).map(|time| self.now + time);
+                due.extend(end.map(|end| ((end, lease), (worker, name))));
+            }
+            if let Some(first) = due.first_entry().filter(|it| it.key().0 <= self.now) {
+                let ((_, lease), (worker, name)) = first.remove_entry();
+                if self.leases.has_lease(lease) {
+                    self.receipt(worker, lease, Ok(reduced(name)));
+                    ends.push((worker, self.now));
+                }
+                continue;
+            }
+            workers.iter().for_each(|worker| feign(self, *worker..=*worker));
+            let next = due.keys().next().map(|(at, _)| *at).into_iter();
+            let next = next.chain(self.leases.next_deadline()).min().unwrap_or(Time::MAX);
+            self.pass((next - self.now).min(limits::HEARTBEAT));
+        }
+        ends
+    }
+}
+
+/// The bounds of `docs/internals/scheduler.md`.
+#[test]
+fn a_stuck_run_is_repeated_within_the_bound_while_a_fitting_slot_idles() {
+    for seed in 0..60 {
+        let mut random = Random::new(seed);
+        let mut bench = Bench::new();
+        // Idle workers of another platform come first in the order of speeds.
+        let (fitting, foreign) = (2 + random.below(4), random.below(12));
+        let speeds = Vec::from_iter((0..fitting).map(|_| 500 + random.below(1500)));
+        for (number, speed) in (1..).zip(&speeds) {
+            let slots = 1 + random.below(3) as u32;
+            match random.below(3) {
+                0 => bench.open(number, slots, 0),
+                _ => bench.open_claiming(number, slots, *speed as u32),
+            };
+        }
+        for number in fitting + 1..=fitting + foreign {
+            let capabilities = Capabilities::new(Platform::Aarch64Linux, 4, 1024).with_speed(9000);
+            let open =
+                Open { capabilities, window: Window { slots: 4, prefetch: 0 }, holds: [].into() };
+            bench.send(Input::Opened(StreamId(number), peer(number), open));
+        }
+        let (count, usual_ms) = (1 + random.below(12), 200 << random.below(8));
+        let mut work = BTreeMap::new();
+        for label in (0..count).map(|number| format!("{number}.o")) {
+            work.insert(
+                thunk(&label, "tree").encode().unwrap().0,
+                usual_ms / 2 + random.below(usual_ms),
+            );
+            bench.ready(&label);
+        }
+        let stuck = *work.keys().nth(random.below(count) as usize).unwrap();
+        let (mut starts, mut longest) = (Vec::new(), Span::ZERO);
+        let workers = Vec::from_iter(1..=fitting + foreign);
+        let ends = bench.work_off(&workers, |worker, (now, name)| {
+            let time = Span::from_ms(work[&name] * 1000 / speeds[worker as usize - 1]);
+            longest = longest.max(time);
+            starts.extend((name == stuck).then_some(now));
+            (name != stuck || starts.len() > 1).then_some(time)
+        });
+        let bound = match count - 1 {
+            0 => limits::HEALTHY_RUN_TIME,
+            1..5 => limits::UNSEEN_RUN_TIME.max(longest.saturating_mul(5)),
+            _ => limits::LATE_RUN_TIME_MIN.max(longest.saturating_mul(5)),
+        };
+        // From the end of the other tasks on, a fitting slot is idle.
+        let idle = ends.iter().rev().nth(1).map_or(Time::ZERO, |(_, at)| *at);
+        let latest = idle.max(starts[0] + bound) + bound / 8;
+        assert!(starts[1] <= latest, "seed {seed}: {starts:?}, not before {latest:?}");
+    }
+}
+
+#[test]
+fn runs_that_hang_together_are_repeated_although_each_vouches_for_the_other() {
+    let mut bench = Bench::new();
+    bench.open_claiming(1, 1, 1000).open_claiming(2, 1, 1000).ready("a.o");
+    bench.ready("b.o");
+    bench.open_claiming(3, 1, 1000);
+    let ends = bench.work_off(&[1, 2, 3], |worker, _| (worker == 3).then_some(Span::from_s(60)));
+    assert!(ends[1].1 - Time::ZERO < Span::from_s(5 * 3600), "{ends:?}");
+}
