@@ -263,10 +263,9 @@ fn quiet_time_costs_no_events_per_worker() {
 #[test]
 fn copies_of_healthy_long_tasks_waste_at_most_a_twentieth() {
     let unequal = "workload.work={ distribution = 'lognormal', mean = '1 h', cv = 1 }";
-    let speeds = "platform.hosts.1.speed={ distribution = 'uniform', min = 1, max = 4 }";
     for (seed, tasks) in (1..).zip([3, 10, 30, 60]) {
         let tasks = format!("workload.tasks={tasks}");
-        for variant in [&["workload.work=1 h"][..], &[unequal], &[unequal, speeds]] {
+        for variant in [&["workload.work=1 h"][..], &[unequal]] {
             let outcome =
                 scenario(&[variant, &[&tasks, "horizon=1000000"]].concat()).run(seed).unwrap();
             let useful_s: f64 =
@@ -278,6 +277,26 @@ fn copies_of_healthy_long_tasks_waste_at_most_a_twentieth() {
             );
         }
     }
+}
+
+#[test]
+fn copies_on_faster_machines_shorten_long_tasks_and_waste_less_than_a_sixth() {
+    let unequal = [
+        "workload.work={ distribution = 'lognormal', mean = '1 h', cv = 1 }",
+        "platform.hosts.1.speed={ distribution = 'uniform', min = 1, max = 4 }",
+        "workload.tasks=30",
+        "horizon=1000000",
+    ];
+    let [(with_s, waste), (without_s, _)] =
+        ["speculation=ours", "speculation=none"].map(|policy| {
+            let scenario = scenario(&[&unequal[..], &[policy]].concat());
+            let runs = Vec::from_iter((1..=10).map(|seed| scenario.run(seed).unwrap()));
+            let tasks = runs.iter().flat_map(|run| &run.tasks);
+            let useful_s: f64 = tasks.map(|it| (it.finished - it.started).seconds()).sum();
+            let wasted_s: f64 = runs.iter().map(|run| run.summary.wasted_core_s).sum();
+            (runs.iter().map(|run| run.summary.makespan_s).sum::<f64>(), wasted_s / useful_s)
+        });
+    assert!(with_s < without_s && waste < 1.0 / 6.0, "{with_s} {without_s} {waste}");
 }
 
 const PROGRAM: &str = "policy={ name = 'external', command = ['python3', 'policy.py'] }";

@@ -72,10 +72,10 @@ fn a_team_builds_faster_than_one_machine() {
 }
 
 #[test]
-fn an_office_with_a_history_comes_close_to_a_plan_that_knows_the_future() {
+fn an_office_comes_close_to_a_plan_that_knows_the_future() {
     let [without, with] = ["history=0", "history=2"].map(|it| run("office", &[it]).makespan_s);
     let planned = run("office", &["history=0", "fidelity=flow", "policy.name=heft"]).makespan_s;
-    assert!(with < 0.7 * without && with < 1.05 * planned, "{with} {without} {planned}");
+    assert!(without < 1.15 * planned && with < 1.05 * planned, "{with} {without} {planned}");
 }
 
 #[test]

@@ -258,10 +258,11 @@ impl Volunteers {
         self.saved.peers.get(&peer).is_some_and(|it| it.is_disputed || it.is_liar)
     }
 
-    /// Returns the number of confirmed results that a volunteer lacks; `None` if it is proven.
+    /// Returns the number of confirmed results that a volunteer lacks: all if it has never returned one, and `None` if it is
+    /// proven.
     pub(crate) fn lacks(&self, (peer, cohort): (PeerId, Cohort)) -> Option<u32> {
-        let agreed = self.saved.peers.get(&peer).map_or(0, |it| it.agreed);
-        (!self.is_proven(peer)).then(|| self.probation(cohort).saturating_sub(agreed))
+        let Some(standing) = self.saved.peers.get(&peer) else { return Some(u32::MAX) };
+        (!self.is_proven(peer)).then(|| self.probation(cohort).saturating_sub(standing.agreed))
     }
 
     /// Returns the number of cores that a volunteer's leases may have. A new one gets only as many thunks as it needs

@@ -35,6 +35,9 @@ pub(super) enum Health {
     Resting(Time),
 }
 
+/// See [`Standing::unproven`].
+pub(super) const UNTRIED: u32 = u32::MAX;
+
 /// The requester's opinion of a machine. It outlasts claims, so a claimant only has a copy.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub(super) struct Standing {
@@ -43,7 +46,7 @@ pub(super) struct Standing {
     pub(super) is_preferred: bool,
     /// Number of cores that the leases of a volunteer may have.
     pub(super) allowance: Option<u32>,
-    /// Number of confirmed results that a new volunteer lacks.
+    /// Number of confirmed results that a new volunteer lacks; [`UNTRIED`] before its first result.
     pub(super) unproven: Option<u32>,
 }
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use super::claimant::{Claimant, ClaimantId, Health};
+use super::claimant::{Claimant, ClaimantId, Health, UNTRIED};
 use crate::limits;
 use crate::peer::{PeerId, StreamId};
 use crate::time::Time;
@@ -56,6 +56,8 @@ struct Entries {
     checkers: usize,
     /// Leases of a new volunteer.
     unproven: usize,
+    /// True for a new volunteer that has had a lease.
+    is_on_probation: bool,
 }
 
 impl Entries {
@@ -83,6 +85,9 @@ impl Entries {
             cohort: claimant.cohort,
             checkers: slots,
             unproven: standing.unproven.map_or(0, |_| claimant.leases.len()),
+            is_on_probation: standing
+                .unproven
+                .is_some_and(|it| it != UNTRIED || !claimant.leases.is_empty()),
         }
     }
 }
@@ -100,6 +105,8 @@ pub(super) struct Claimants {
     checkers: (usize, BTreeMap<Option<Cohort>, usize>),
     /// Number of leases of new volunteers.
     pub(super) unproven_leases: usize,
+    /// Number of new volunteers that have had a lease.
+    pub(super) on_probation: usize,
     /// Claimants whose entries may be out of date.
     stale: BTreeSet<ClaimantId>,
     /// Claimants that may have changed since the last [`Claimants::take_changed`].
@@ -196,6 +203,8 @@ impl Claimants {
         old.speed.iter().for_each(|speed| _ = self.by_speed.remove(&(*speed, id)));
         self.by_speed.extend(new.speed.map(|speed| (speed, id)));
         self.unproven_leases = self.unproven_leases + new.unproven - old.unproven;
+        self.on_probation += usize::from(new.is_on_probation);
+        self.on_probation -= usize::from(old.is_on_probation);
         let ((all, by_ticket), cohort) = (&mut self.checkers, old.cohort.or(new.cohort));
         *all = *all + new.checkers - old.checkers;
         let slots = by_ticket.remove(&cohort).unwrap_or(0) + new.checkers - old.checkers;

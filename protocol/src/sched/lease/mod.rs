@@ -348,7 +348,7 @@ pub struct Leases {
     /// True if the driver places all runs.
     is_directed: bool,
     /// Time at which another round may grant more, even if nothing happens.
-    next_round: Option<Time>,
+    retry: Option<Time>,
     /// Number of tasks that have become ready.
     order: u64,
     next: NextRun,
@@ -393,7 +393,7 @@ impl Leases {
             reviewer: Reviewer::new(policy.speculation),
             isolation: policy.isolation,
             is_directed: false,
-            next_round: None,
+            retry: None,
             order: 0,
             next: NextRun::default(),
         }
@@ -544,8 +544,12 @@ impl Leases {
     /// Returns the time when [`Leases::handle_timeout`] must be called.
     pub fn next_deadline(&self) -> Option<Time> {
         let Schedule { table, timers, .. } = &self.schedule;
-        let own = [timers.next_deadline(), self.next_round, self.reviewer.next_deadline()];
+        let own = [timers.next_deadline(), self.next_round(), self.reviewer.next_deadline()];
         own.into_iter().chain([table.claimants.next_deadline()]).flatten().min()
+    }
+
+    fn next_round(&self) -> Option<Time> {
+        self.retry.into_iter().chain(self.schedule.next_rested()).min()
     }
 
     /// Performs all actions that are due.
@@ -560,10 +564,9 @@ impl Leases {
                 Timer::Confirmation(run) => confirmation::on_due(s, run),
                 Timer::Starved(lease) => starvation::on_due(s, lease),
                 Timer::Trial(lease) => review::on_trial_due(s, lease),
-                Timer::Rested(machine) => s.update_standing(machine),
             }
         }
-        if has_changed || self.next_round.is_some_and(|at| at <= now) {
+        if has_changed || self.next_round().is_some_and(|at| at <= now) {
             self.assign();
         }
         if self.reviewer.next_deadline().is_some_and(|at| at <= now) {
@@ -589,7 +592,7 @@ impl Leases {
         s.refresh();
         let is_open = !round.has_declined && s.latecomers.preferred_until(s.now).is_none();
         let probation = self.probation.serve(s, is_open, self.is_directed);
-        self.next_round = round.retry.into_iter().chain(probation).min().filter(|_| s.ready() > 0);
+        self.retry = round.retry.into_iter().chain(probation).min().filter(|_| s.ready() > 0);
         self.reviewer.schedule(s);
         s.check_invariants();
     }

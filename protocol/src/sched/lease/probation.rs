@@ -9,11 +9,11 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use super::claimant::{Claimant, ClaimantId};
+use super::claimant::{Claimant, ClaimantId, UNTRIED};
 use super::claimants::{Opening, Rank};
 use super::eligibility::{can_start, could_run};
 use super::schedule::Schedule;
-use super::tuning::NEWCOMERS_ALONE;
+use super::tuning::NEWCOMERS;
 use crate::limits;
 use crate::time::{Span, Time};
 use crate::wire::admission::Cohort;
@@ -69,7 +69,7 @@ impl Probation {
         // Volunteers that never answer must not keep the others out.
         let periods = 1 + (s.now - self.last_granted).us() / limits::HEALTHY_RUN_TIME.us();
         let mut retry = self.last_granted + limits::HEALTHY_RUN_TIME.saturating_mul(periods);
-        let least = if is_alone { NEWCOMERS_ALONE } else { 1 }.max(s.check_slots as usize);
+        let least = if is_alone { NEWCOMERS } else { 1 }.max(s.check_slots as usize);
         let trusted = if trusted == 0 { least } else { trusted };
         let mut leases = s.table.claimants.unproven_leases;
         let spare = |s: &Schedule, cohort: Option<Cohort>, leases: usize| {
@@ -79,23 +79,29 @@ impl Probation {
             let free = (2 * checkers).saturating_sub(s.verifier.volunteers().waiting());
             checkers.min(free).saturating_mul(periods as usize).saturating_sub(leases)
         };
-        let mut from = Bound::Included(Rank::first(Opening::Probation(0)));
-        while spare(s, None, leases) > 0 && has_first_runs(s, is_directed) {
-            let has_spare = |(_, it): &(Rank, &Claimant)| spare(s, it.cohort, leases) > 0;
-            let Some((rank, to)) = s.table.claimants.ranked(from).find(has_spare) else { break };
-            from = Bound::Excluded(rank);
-            if s.now < to.wave_end && !is_alone {
-                retry = retry.min(to.wave_end);
-                continue;
-            }
-            let most = spare(s, to.cohort, leases).min(to.idle() as usize);
-            if !is_directed {
-                let granted = (0..most).map_while(|_| grant_last(s, rank.id)).count();
-                leases += granted;
-                self.last_granted = if granted > 0 { s.now } else { self.last_granted };
-            } else if to.peer.is_some_and(|it| s.verifier.volunteers().is_blameless(it)) {
-                self.invited.insert(to.id, most as u32);
-                leases += most;
+        // A first result shows whether a volunteer works at all, so the first few get one lease before others get more.
+        for (first, each) in [(UNTRIED, 1), (0, usize::MAX)] {
+            let mut from = Bound::Included(Rank::first(Opening::Probation(first)));
+            let is_due = |s: &Schedule| first == 0 || s.table.claimants.on_probation < NEWCOMERS;
+            while is_due(s) && spare(s, None, leases) > 0 && has_first_runs(s, is_directed) {
+                let may_get = |(_, it): &(Rank, &Claimant)| {
+                    it.leases.len() < each
+                        && spare(s, it.cohort, leases) > 0
+                        && !self.invited.contains_key(&it.id)
+                };
+                let Some((rank, to)) = s.table.claimants.ranked(from).find(may_get) else { break };
+                from = Bound::Excluded(rank);
+                let most = spare(s, to.cohort, leases).min(to.idle() as usize).min(each);
+                if s.now < to.wave_end && !is_alone {
+                    retry = retry.min(to.wave_end);
+                } else if !is_directed {
+                    let granted = (0..most).map_while(|_| grant_last(s, rank.id)).count();
+                    leases += granted;
+                    self.last_granted = if granted > 0 { s.now } else { self.last_granted };
+                } else if to.peer.is_some_and(|it| s.verifier.volunteers().is_blameless(it)) {
+                    self.invited.insert(to.id, most as u32);
+                    leases += most;
+                }
             }
         }
         Some(retry.max(s.now + Span::from_us(1)))

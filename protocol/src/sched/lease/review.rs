@@ -282,10 +282,13 @@ impl<'a> Case<'a> {
             .then_some(if is_young && is_single { Remedy::Move } else { Remedy::Copy })
     }
 
-    /// Returns true if a worker has the large inputs of a lease that waits for them, and waits for none itself.
+    /// Returns true if a worker has the large inputs that the holder waits for, and waits for none itself.
     fn is_warm(&self, to: &Claimant) -> bool {
+        let has_inputs =
+            |it: &Claimant| self.task.heavy.iter().all(|name| it.holds.has_received(name));
         self.lease.pending.is_none()
-            && self.task.heavy.iter().all(|name| to.holds.has_received(name))
+            && has_inputs(to)
+            && !has_inputs(self.holder)
             && self.e.s.table.held_by(to).all(|it| it.started.is_some() || it.at == self.e.s.now)
     }
 
@@ -341,7 +344,10 @@ pub(super) fn on_trial_due(s: &mut Schedule, id: LeaseId) {
     let (run, claimant, since) = (copy.run, copy.claimant, first.at);
     s.cancel(id);
     let Some(task) = s.table.task_mut(run) else { return };
-    task.tried.push(claimant);
-    let patience = limits::LEASE_COPY_PATIENCE.min(1 << (2 * task.tried.len().min(2) - 2));
+    // Among tasks of nearly equal lengths, two slow runs are likelier than a long task.
+    let times = s.record.run_times().get(task.kind);
+    let is_chance = task.tried.is_empty() && times.deviation < times.mean / 4;
+    let patience = if is_chance { 1 } else { limits::LEASE_COPY_PATIENCE };
     task.next_trial = since + (s.now - since).saturating_mul(patience);
+    task.tried.push(claimant);
 }

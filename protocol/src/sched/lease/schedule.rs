@@ -10,7 +10,7 @@ use super::outputs::OutputCustody;
 use super::ready_queues::SharedInputs;
 use super::table::LeaseTable;
 use super::task::Task;
-use super::timers::{Timer, Timers};
+use super::timers::Timers;
 use super::track_record::TrackRecord;
 use super::verification::Verifier;
 use super::{CHECKED_MAX, Effect, LeaseCounters, LeaseEvent};
@@ -34,6 +34,8 @@ pub(super) struct Schedule {
     pub(super) latecomers: Latecomers,
     pub(super) absences: Absences,
     pub(super) timers: Timers,
+    /// Times at which machines have rested.
+    rests: BTreeSet<(Time, Option<PeerId>)>,
     pub(super) counts: LeaseCounters,
     /// Number of other members that are connected.
     pub(super) members: usize,
@@ -193,7 +195,7 @@ impl Schedule {
         if std::mem::replace(&mut claimant.standing, standing).health != standing.health {
             claimant.last_lease = None;
             if let Health::Resting(until) = standing.health {
-                self.timers.set(until, Timer::Rested(machine));
+                self.rests.insert((until, machine));
             }
         }
     }
@@ -204,8 +206,17 @@ impl Schedule {
         }
     }
 
+    pub(super) fn next_rested(&self) -> Option<Time> {
+        self.rests.first().map(|(at, _)| *at)
+    }
+
     /// Passes all changes on to the claimants and their indexes.
     pub(super) fn refresh(&mut self) {
+        while self.next_rested().is_some_and(|at| at <= self.now)
+            && let Some((_, machine)) = self.rests.pop_first()
+        {
+            self.update_standing(machine);
+        }
         match self.record.reputations.take_changes().zip(self.verifier.take_changes()) {
             Some((machines, volunteers)) => {
                 let changed = machines.into_iter().chain(volunteers.into_iter().map(Some));
@@ -245,11 +256,7 @@ impl Schedule {
         debug_assert_eq!(unconfirmed.count(), self.record.unconfirmed());
         self.verifier.check_invariants(|run| tasks.contains_key(run));
         debug_assert!(tasks.values().all(|it| it.is_public == self.verifier.is_public(it.run)));
-        // The timer of a rest may be due, and not handled yet.
-        let has_rested = |it: &Claimant| matches!(it.standing.health, Health::Resting(until) if until <= self.now);
-        debug_assert!(
-            claimants.values().all(|it| has_rested(it) || it.standing == self.standing(it))
-        );
+        debug_assert!(claimants.values().all(|it| it.standing == self.standing(it)));
         self.custody.check_invariants(CHECKED_MAX);
     }
 }

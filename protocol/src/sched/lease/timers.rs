@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::peer::PeerId;
 use crate::sched::force::RunId;
 use crate::time::Time;
 use crate::wire::claim::LeaseId;
@@ -18,8 +17,6 @@ pub(super) enum Timer {
     Starved(LeaseId),
     /// A copy has a limited time.
     Trial(LeaseId),
-    /// The rest of a machine ends.
-    Rested(Option<PeerId>),
 }
 
 #[derive(Default)]

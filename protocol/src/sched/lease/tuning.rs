@@ -56,5 +56,5 @@ pub(super) const WITNESS_FACTOR: u64 = 16;
 /// Least time for which a run starves while other tasks wait. No slot is idle for lack of it, and most load is short.
 pub(super) const STARVED_QUEUED: Span = Span::from_s(2);
 
-/// Number of leases of new volunteers, if nobody else works for a requester.
-pub(super) const NEWCOMERS_ALONE: usize = 16;
+/// Number of new volunteers whose probation begins at once, and of their leases if nobody else works for a requester.
+pub(super) const NEWCOMERS: usize = 16;
