@@ -363,7 +363,9 @@ impl Leasing {
     pub(crate) fn speed_setter(&self) -> impl Fn(u32) -> bool + use<> {
         let inbox = self.inbox.downgrade();
         // If the inbox is full, the next measurement serves as well.
-        move |speed| inbox.upgrade().map(|it| it.try_send(LeasingMessage::Speed(speed))).is_some()
+        move |speed| {
+            inbox.upgrade().map(|it| _ = it.try_send(LeasingMessage::Speed(speed))).is_some()
+        }
     }
 
     /// Changes [`Workstation::has_idle_guests`].

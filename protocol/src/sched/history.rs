@@ -38,6 +38,9 @@ const CLAIMED_SPEED: f32 = 0.01;
 /// Number of standard deviations by which the runs of a machine must differ from its claim.
 const CONTRADICTION: f32 = 2.0;
 
+/// Number of runs elsewhere, for each known machine, after which those of a machine no longer contradict its claim.
+const RETRY_RUNS: u64 = 32;
+
 /// Variance that a machine gains with each run, so that its estimate follows a change.
 const SPEED_DRIFT: f32 = 0.002;
 
@@ -321,7 +324,13 @@ impl History {
             let mean = self.claims.get(&machine).map_or(0.0, |claim| claim.0.mean);
             Belief { mean, variance: UNKNOWN_SPEED }
         };
-        Speed(self.machines.get(&machine).unwrap_or_else(start))
+        // A machine that seems slow gets no run that could show otherwise, so its claim gets another chance.
+        let patience = RETRY_RUNS * self.machines.0.len() as u64;
+        let is_stale = |time: u64| {
+            self.runs.saturating_sub(time) > patience && self.claims.get(&machine).is_some()
+        };
+        let known = self.machines.0.get(&machine).filter(|(time, _)| !is_stale(*time));
+        Speed(known.map_or_else(start, |(_, speed)| *speed))
     }
 
     /// Records the speed that a machine claims, if it claims any.

@@ -39,8 +39,7 @@ pub struct Scenario {
     /// Policies of the mesh engine; `None` selects the oracle engine.
     pub(super) protocol: Option<(ProtocolPolicies, Options)>,
     pub(super) task_kind: TaskKind,
-    /// Number of earlier runs of the workload that the requesters remember.
-    history: u32,
+    knowledge: mesh::Knowledge,
     estimates: Estimates,
     pub(super) network: Model,
     pub(super) data: DataModel,
@@ -105,7 +104,12 @@ impl Scenario {
             about: root.text("about")?.unwrap_or_default().trim().to_owned(),
             seeds: root.integer("seeds", 1..=100_000)?.unwrap_or(10) as u32,
             task_kind: read_task_kind(&root, is_protocol)?,
-            history: root.integer("history", 0..=HISTORY_MAX)?.unwrap_or(0) as u32,
+            knowledge: mesh::Knowledge {
+                earlier_runs: root.integer("history", 0..=HISTORY_MAX)?.unwrap_or(0) as u32,
+                lacks_speeds: root
+                    .choice("speeds", &[("claimed", false), ("learned", true)])?
+                    .unwrap_or(false),
+            },
             policy,
             protocol,
             estimates,
@@ -125,7 +129,8 @@ impl Scenario {
         }
         let any = |is_set: fn(&HostGroup) -> bool| scenario.platform.groups.iter().any(is_set);
         let of_protocol = [
-            ("requesters have a history", scenario.history > 0),
+            ("requesters have a history", scenario.knowledge.earlier_runs > 0),
+            ("speeds are learned", scenario.knowledge.lacks_speeds),
             ("hosts have liars", any(|group| group.liars.is_some())),
             ("hosts are a burst", any(|group| group.burst.is_some())),
             ("hosts have a store with a quota", any(|group| group.store.is_some())),
@@ -167,7 +172,7 @@ impl Scenario {
         let setup = self.setup(&graph, seed);
         let mut full = match &self.protocol {
             Some((policies, options)) => {
-                mesh::simulate_as(setup, *policies, options, self.task_kind, self.history)?
+                mesh::simulate_as(setup, *policies, options, self.task_kind, self.knowledge)?
             }
             None => oracle::simulate_with(setup, self.policy.make().as_mut(), self.transfers)?,
         };

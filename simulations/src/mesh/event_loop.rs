@@ -95,6 +95,8 @@ pub(super) struct MeshSim<'a> {
     pub(super) streams: Vec<ClaimStream>,
     pub(super) free_streams: Vec<u32>,
     pub(super) owner_active: Vec<bool>,
+    /// True if hosts do not measure their speeds.
+    pub(super) lacks_speeds: bool,
     pub(super) tasks: TaskTable<'a>,
     pub(super) thunks: Vec<Option<Arc<Thunk>>>,
     job_done_at: Vec<SimTime>,
@@ -121,6 +123,7 @@ impl<'a> MeshSim<'a> {
         policies: ProtocolPolicies,
         options: &Options,
         kind: TaskKind,
+        lacks_speeds: bool,
     ) -> Result<Self, RunError> {
         node_limits::check_tasks(&setup)?;
         let world = MeshWorld::new(setup);
@@ -145,6 +148,7 @@ impl<'a> MeshSim<'a> {
             streams: Vec::new(),
             free_streams: Vec::new(),
             owner_active: vec![false; hosts.len()],
+            lacks_speeds,
             tasks: TaskTable::new(setup),
             thunks: vec![None; setup.graph.tasks().len()],
             job_done_at: vec![SimTime::ZERO; setup.graph.jobs().len()],

@@ -90,21 +90,31 @@ pub fn simulate(
     policies: ProtocolPolicies,
     options: &Options,
 ) -> Result<Outcome, RunError> {
-    Ok(simulate_as(setup, policies, options, TaskKind::Thunks, 0)?.outcome)
+    Ok(simulate_as(setup, policies, options, TaskKind::Thunks, Knowledge::default())?.outcome)
 }
 
-/// Like [`simulate`], for tasks of either kind, and for requesters that remember `earlier_runs` of the same setup.
+/// What requesters know at the start.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Knowledge {
+    /// Number of earlier runs of the same setup that they remember.
+    pub(crate) earlier_runs: u32,
+    /// True if claims state no speeds, as those of nodes up to release 0.3.0.
+    pub(crate) lacks_speeds: bool,
+}
+
+/// Like [`simulate`], for tasks of either kind, and for requesters with some knowledge.
 pub(crate) fn simulate_as(
     setup: Setup<'_>,
     policies: ProtocolPolicies,
     options: &Options,
     kind: TaskKind,
-    earlier_runs: u32,
+    Knowledge { earlier_runs, lacks_speeds }: Knowledge,
 ) -> Result<FullOutcome, RunError> {
     let _memory = setup.reserve([200, 60, 1_500, 0])?;
     let mut histories = event_loop::Histories::new();
+    let start = || event_loop::MeshSim::new(setup, policies, options, kind, lacks_speeds);
     for _ in 0..earlier_runs {
-        event_loop::MeshSim::new(setup, policies, options, kind)?.run(&mut histories)?;
+        start()?.run(&mut histories)?;
     }
-    event_loop::MeshSim::new(setup, policies, options, kind)?.run(&mut histories)
+    start()?.run(&mut histories)
 }

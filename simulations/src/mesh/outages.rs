@@ -52,8 +52,8 @@ impl MeshSim<'_> {
             RandomStream::new(self.world.setup.seed, Purpose::Policy, u64::from(host.0));
         let seed = random.next_u64();
         let measured = self.world.hosts.speed(host) * libm::exp(BENCHMARK_ERROR * random.normal());
-        let me = Capabilities::new(PLATFORM, group.cores, group.memory / MIB)
-            .with_speed((measured * 1000.0) as u32);
+        let me = Capabilities::new(PLATFORM, group.cores, group.memory / MIB);
+        let me = if self.lacks_speeds { me } else { me.with_speed((measured * 1000.0) as u32) };
         let has_volunteers = self.membership.audience.is_some();
         let member = SimMember::new(
             self.world.time(),

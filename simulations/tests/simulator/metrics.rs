@@ -221,8 +221,10 @@ fn recorded_builds_of_the_office_replay_within_a_tenth() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
         let replay =
             Replay { hosts: 0, bandwidth: "1 Gbit/s", latency: "1 ms", policy: "critical-path" };
-        let (document, trace) =
+        let (mut document, trace) =
             replay.measured(&path, Measured { bandwidth: true, latency: true }).unwrap();
+        // The recorded nodes stated no speeds in their claims.
+        document.set("speeds=learned").unwrap();
         let scenario = Scenario::read(&document).unwrap();
         let total: f64 = (1..=10).map(|seed| scenario.run(seed).unwrap().summary.makespan_s).sum();
         let ratio = total / 10.0 / trace.recorded().makespan_s;

@@ -7,6 +7,7 @@ use super::confirmation::accepts_result;
 use super::failures::fail;
 use super::schedule::Schedule;
 use super::task::ActiveLease;
+use super::tuning::DOUBT;
 use super::{Effect, LeaseEvent, PendingResult};
 use crate::graph::Outputs;
 use crate::limits;
@@ -144,7 +145,12 @@ fn measure(s: &mut Schedule, lease: &ActiveLease, machine: Option<PeerId>) {
     }
     for other in s.table.copies(lease.run).filter(|it| !it.is_disturbed && it.pending.is_none()) {
         if let Some((holder, started)) = s.table.claimants.get(other.claimant).zip(other.started) {
-            s.record.measure_unfinished(now, task.step, holder.peer, now - started);
+            // A run that loses to a trial may have been stuck, and then says little about its machine.
+            let usual =
+                s.record.history().work(task.step).map(|it| it.time_at(holder.standing.speed));
+            let most =
+                usual.filter(|_| lease.trial.is_some()).map_or(Span::MAX, |it| it + it / DOUBT);
+            s.record.measure_unfinished(now, task.step, holder.peer, most.min(now - started));
         }
     }
 }

@@ -142,6 +142,8 @@ impl Reviewer {
                 }
                 (_, pending) => (e.time_left(lease, task, holder), pending.is_some()),
             };
+            // The result of a new volunteer runs again anyway.
+            let left = left + holder.standing.unproven.map_or(Span::ZERO, |_| run_time);
             // The newest copy must have run for much longer than those before it had when it began.
             let first = s.table.copies(task.run).next().map_or(lease.at, |it| it.at);
             let may_copy = task.leases.len() < self.policy.copies_of_one()
@@ -203,7 +205,8 @@ impl<'a> Case<'a> {
         let own = s.table.claimants.of(None).filter(|it| it.idle() > 0);
         let is_free = |it: &&Claimant| {
             it.relieves_from <= s.now
-                && s.table.copies(task.run).all(|copy| copy.claimant != it.id)
+                && (self.is_only_worker(it)
+                    || s.table.copies(task.run).all(|copy| copy.claimant != it.id))
                 && can_start(s, task, it)
         };
         let free = own.into_iter().chain(workers).chain(newcomers).filter(is_free);
@@ -214,6 +217,18 @@ impl<'a> Case<'a> {
             (task.tried.iter().rposition(|id| *id == to.id), self.e.time_on(task, work, to))
         });
         best.map(|(to, remedy)| (to.id, remedy))
+    }
+
+    /// Returns true if a late run can only be repeated beside itself, because the mesh has no other member.
+    fn is_only_worker(&self, worker: &Claimant) -> bool {
+        let s = self.e.s;
+        let is_running =
+            self.lease.started.is_some() && self.lease.starved_since.or(self.lease.ended).is_none();
+        (s.members, s.table.claimants.workers(), worker.cohort) == (1, 1, None)
+            && !worker.is_own()
+            && self.outlook.urgency.is_some()
+            && self.policy.follows_progress()
+            && is_running
     }
 
     fn is_outpaced_by(&self, other: &Claimant) -> bool {
@@ -244,7 +259,8 @@ impl<'a> Case<'a> {
             false => e.speed(to).min(e.speed(self.holder)),
         };
         let again = e.transfers(task, Some(to)) + work.time_at(speed);
-        let has_shorter_way = !is_in_transfer || to.is_own() || self.is_warm(to);
+        let has_shorter_way =
+            (!is_in_transfer || to.is_own() || self.is_warm(to)) && to.standing.unproven.is_none();
         if let Some(remedy) = self.shortcut(again).filter(|_| has_shorter_way) {
             return Some(remedy);
         }
@@ -254,6 +270,7 @@ impl<'a> Case<'a> {
             return (urgency.is_some() && is_taken).then_some(Remedy::Copy);
         }
         let time = usual.saturating_mul(2).max(ran.min(TRIAL_TIME)).max(ran / PATIENCE_DIVISOR);
+        let time = urgency.map_or(time, |_| time.max(task.trial_time.saturating_mul(2)));
         let has_waited = self.lease.started.is_none() || usual <= ran;
         let is_due = urgency.is_some() && is_taken && has_waited || self.is_doubted_by(to);
         is_due.then_some(Remedy::Trial(time.max(limits::LATE_RUN_TIME_MIN)))
@@ -350,4 +367,5 @@ pub(super) fn on_trial_due(s: &mut Schedule, id: LeaseId) {
     let patience = if is_chance { 1 } else { limits::LEASE_COPY_PATIENCE };
     task.next_trial = since + (s.now - since).saturating_mul(patience);
     task.tried.push(claimant);
+    task.trial_time = time;
 }

@@ -256,7 +256,9 @@ impl Schedule {
         debug_assert_eq!(unconfirmed.count(), self.record.unconfirmed());
         self.verifier.check_invariants(|run| tasks.contains_key(run));
         debug_assert!(tasks.values().all(|it| it.is_public == self.verifier.is_public(it.run)));
-        debug_assert!(claimants.values().all(|it| it.standing == self.standing(it)));
+        // A speed also changes with the runs of others. The next claim brings that up to date.
+        let current = |it: &Claimant| Standing { speed: it.standing.speed, ..self.standing(it) };
+        debug_assert!(claimants.values().all(|it| it.standing == current(it)));
         self.custody.check_invariants(CHECKED_MAX);
     }
 }

@@ -83,6 +83,8 @@ pub(super) struct Task {
     /// Claimants whose trials of it have not ended in time, and the earliest time for another one.
     pub(super) tried: Vec<ClaimantId>,
     pub(super) next_trial: Time,
+    /// Time that the last of those trials had.
+    pub(super) trial_time: Span,
     /// True if its session does not repeat it after a failure.
     pub(super) is_final: bool,
     /// See [`Input::Command`](super::Input::Command).
@@ -187,6 +189,7 @@ impl Task {
             restarts: 0,
             tried: Vec::new(),
             next_trial: now,
+            trial_time: Span::ZERO,
             is_final: !thunk.spec().limits.devices.is_empty(),
             is_command: false,
             unconfirmed: None,

@@ -98,3 +98,48 @@ fn runs_that_hang_together_are_repeated_although_each_vouches_for_the_other() {
     let ends = bench.work_off(&[1, 2, 3], |worker, _| (worker == 3).then_some(Span::from_s(60)));
     assert!(ends[1].1 - Time::ZERO < Span::from_s(5 * 3600), "{ends:?}");
 }
+
+/// Runs some tasks of 3 s, of which the first run of one is stuck, and returns the workers of the results.
+fn with_one_stuck(
+    bench: &mut Bench,
+    workers: &[u64],
+    tasks: u64,
+    stuck_s: u64,
+) -> Vec<(u64, Time)> {
+    (0..tasks).for_each(|number| _ = bench.ready(&format!("{number}.o")));
+    let (stuck, mut attempts) = (thunk("0.o", "tree").encode().unwrap().0, 0);
+    bench.work_off(workers, |_, (_, name)| {
+        attempts += u32::from(name == stuck);
+        (name != stuck || attempts > 1).then_some(Span::from_s(if name == stuck {
+            stuck_s
+        } else {
+            3
+        }))
+    })
+}
+
+#[test]
+fn the_worker_of_a_stuck_run_still_gets_its_share() {
+    let mut bench = Bench::new();
+    bench.open_claiming(1, 2, 1000).open_claiming(2, 2, 1000).pass(limits::CLAIM_SPREAD);
+    with_one_stuck(&mut bench, &[1, 2], 2, 3);
+    (0..8).for_each(|number| _ = bench.ready(&format!("next {number}.o")));
+    let ends = bench.work_off(&[1, 2], |_, _| Some(Span::from_s(3)));
+    assert_eq!(ends.iter().filter(|(worker, _)| *worker == 1).count(), 4, "{ends:?}");
+}
+
+#[test]
+fn trials_grow_until_a_stuck_run_among_short_ones_fits() {
+    let mut bench = Bench::new();
+    bench.open_claiming(1, 2, 1000).open_claiming(2, 2, 1000);
+    let ends = with_one_stuck(&mut bench, &[1, 2], 3, 25);
+    assert!(ends[2].1 - Time::ZERO < Span::from_s(400), "{ends:?}");
+}
+
+#[test]
+fn the_only_worker_repeats_its_own_stuck_run() {
+    let mut bench = Bench::new();
+    bench.send(Input::Members(1)).open_claiming(1, 2, 1000);
+    let ends = with_one_stuck(&mut bench, &[1], 7, 3);
+    assert!(ends[6].1 - Time::ZERO < Span::from_s(6 * 3 + 3 + 1), "{ends:?}");
+}
