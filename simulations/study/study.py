@@ -59,7 +59,11 @@ def placement() -> str:
 
 
 MIXED = HERE.parent / "scenarios/mixed.toml"
-SHARINGS: dict[str, Settings] = {"node": {}, "central queue": ideal("fifo", ahead=1), "`b-level`": SCHEDULERS["`b-level`"]}
+SHARINGS: dict[str, Settings] = {
+    "node": {},
+    "central queue": SCHEDULERS["central queue"],
+    "`b-level`": SCHEDULERS["`b-level`"],
+}
 
 
 @functools.cache
