@@ -42,7 +42,7 @@ impl fmt::Display for WaitReason {
             Self::Backoff => "the members that fit have failed recently",
             Self::Inputs => "its inputs are far from the free slots",
             Self::SecondRun => "a volunteer's result needs a second run",
-            Self::Busy => "all slots that fit are busy, or would finish it later",
+            Self::Busy => "all slots that fit are busy",
         })
     }
 }
