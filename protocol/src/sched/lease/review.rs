@@ -269,7 +269,8 @@ impl<'a> Case<'a> {
         if !self.policy.follows_progress() {
             return (urgency.is_some() && is_taken).then_some(Remedy::Copy);
         }
-        let time = usual.saturating_mul(2).max(ran.min(TRIAL_TIME)).max(ran / PATIENCE_DIVISOR);
+        let least = if to.is_own() { TRIAL_TIME } else { ran.min(TRIAL_TIME) };
+        let time = usual.saturating_mul(2).max(least).max(ran / PATIENCE_DIVISOR);
         let time = urgency.map_or(time, |_| time.max(task.trial_time.saturating_mul(2)));
         let has_waited = self.lease.started.is_none() || usual <= ran;
         let is_due = urgency.is_some() && is_taken && has_waited || self.is_doubted_by(to);
@@ -309,16 +310,17 @@ impl<'a> Case<'a> {
             && self.e.s.table.held_by(to).all(|it| it.started.is_some() || it.at == self.e.s.now)
     }
 
-    /// Returns true if this machine would be done by now, and no runs have confirmed the speed of the worker. Without a
+    /// Returns true if this machine would be done by now, and no runs have confirmed the speeds of both. Without a
     /// trial, the task may end later than without the worker.
     fn is_doubted_by(&self, to: &Claimant) -> bool {
         let (s, history) = (self.e.s, self.e.s.record.history());
         let here = || self.e.work(self.task).time_at(to.standing.speed) + limits::LATE_RUN_TIME_MIN;
+        let is_unconfirmed = |it: &Claimant| history.observed(it.peer).may_trail(it.standing.speed);
         to.is_own()
             && self.outlook.may_copy.1
             && self.lease.pending.is_none()
             && !self.holder.standing.is_preferred
-            && history.observed(self.holder.peer).may_trail(self.holder.standing.speed)
+            && (is_unconfirmed(self.holder) || is_unconfirmed(to))
             && is_clearly_sooner(here(), self.lease.ran(s.now))
     }
 }

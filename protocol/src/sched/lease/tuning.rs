@@ -47,7 +47,7 @@ pub(super) const REVIEW_PER_LEASE: Span = Span::from_us(100);
 /// Part of a run's length after which it is reviewed again, and for which a trial of it may always last, as a divisor.
 pub(super) const PATIENCE_DIVISOR: u64 = 32;
 
-/// Time that a trial gets in any case, unless the run is younger.
+/// Time that a trial gets in any case; on a worker, at most the age of the run.
 pub(super) const TRIAL_TIME: Span = Span::from_s(20);
 
 /// Factor by which a run outlasts the usual timeout for hangs, if a run of its kind has lasted about as long elsewhere.
