@@ -93,7 +93,7 @@ pub fn simulate(
     Ok(simulate_as(setup, policies, options, TaskKind::Thunks, Knowledge::default())?.outcome)
 }
 
-/// What requesters know at the start.
+/// Knowledge of the requesters at the start.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Knowledge {
     /// Number of earlier runs of the same setup that they remember.

@@ -1,4 +1,4 @@
-//! Whether a claimant may take a task. Leases, moves and copies ask this, and so does the display of waiting tasks.
+//! Conditions under which a claimant may get a task. Leases, moves and copies use them, and so does the display of waiting tasks.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! When a claimant would finish a task. Every choice between machines compares this one estimate:
+//! Time until a claimant would finish a task. Every choice between machines compares this one estimate:
 //!
 //! ```text
 //!   finish = wait for a slot + transfers + work / speed

@@ -64,14 +64,17 @@ impl Latecomers {
     /// Returns the time for which tasks have waited for the fastest member, if they may wait longer.
     pub(super) fn waited(&self, now: Time, claimants: &Claimants) -> Option<Span> {
         self.fastest.filter(|_| claimants.of(self.fastest).is_none())?;
+        Some(self.waited_until(now)).filter(|it| *it < LATECOMER_WAIT)
+    }
+
+    fn waited_until(&self, now: Time) -> Span {
         let (before, since) = self.waited;
-        Some(before + (now - since.unwrap_or(now))).filter(|it| *it < LATECOMER_WAIT)
+        before + (now - since.unwrap_or(now))
     }
 
     /// Records whether tasks wait for the fastest member from now on. One that does not come is forgotten.
     pub(super) fn set_waiting(&mut self, now: Time, is_waiting: bool) {
-        let (before, since) = self.waited;
-        self.waited = (before + (now - since.unwrap_or(now)), is_waiting.then_some(now));
+        self.waited = (self.waited_until(now), is_waiting.then_some(now));
         if self.waited.0 >= LATECOMER_WAIT {
             (self.fastest, self.waited) = (None, (Span::ZERO, None));
         }

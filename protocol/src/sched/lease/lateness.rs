@@ -1,4 +1,4 @@
-//! Which runs are late, by the [speculation policy](crate::sched::speculation). It changes nothing.
+//! Finds the runs that are late, by the [speculation policy](crate::sched::speculation). It changes nothing.
 
 use std::collections::BTreeMap;
 
@@ -33,14 +33,14 @@ impl<'a> Lateness<'a> {
     /// Completes the overview.
     fn compare(&mut self) {
         let Schedule { table, record, .. } = self.s;
-        let parties = || table.leases().keys().filter_map(|id| table.parties(*id));
-        let started = parties().filter(|(lease, ..)| lease.started.is_some());
+        let started = table.all_parties().filter(|(lease, ..)| lease.started.is_some());
         let mut rates = Vec::from_iter(started.map(|it| self.progress(it).rate_permille()));
         // Finished thunks took their usual time. Beyond three times the number of running ones,
         // they do not change the first quartile.
         let ended = record.batch_thunks.saturating_sub(table.tasks().len() as u64) as usize;
         rates.extend(std::iter::repeat_n(1000, ended.min(3 * rates.len() + 1)));
-        let copies = parties().filter(|(lease, task, _)| task.leases.get(1) == Some(&lease.id));
+        let copies =
+            table.all_parties().filter(|(lease, task, _)| task.leases.get(1) == Some(&lease.id));
         let claimants = || table.claimants.values();
         self.overview = Overview {
             slots: claimants().map(|it| it.window.slots).fold(0, u32::saturating_add),
@@ -74,7 +74,7 @@ impl<'a> Lateness<'a> {
     fn witnesses(&mut self, lease: &ActiveLease, task: &Task) -> u64 {
         let (table, now) = (&self.s.table, self.s.now);
         if self.starts.is_empty() {
-            for (lease, task, _) in table.leases().keys().filter_map(|id| table.parties(*id)) {
+            for (lease, task, _) in table.all_parties() {
                 // A copy says nothing about the length of other tasks.
                 let started = lease.started.filter(|_| task.leases.first() == Some(&lease.id));
                 for key in [(task.kind, None), (task.kind, Some(lease.claimant))] {

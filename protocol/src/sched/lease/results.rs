@@ -155,7 +155,7 @@ fn measure(s: &mut Schedule, lease: &ActiveLease, machine: Option<PeerId>) {
     }
 }
 
-/// Counts a successful trial against the peers that were late with the run, without a reason that they have shown.
+/// Counts a successful copy against the peers that were late with the run, without a reason that they have shown.
 fn count_overtaken(s: &mut Schedule, lease: &ActiveLease) {
     let is_late =
         |it: &&ActiveLease| !it.is_disturbed && it.at + limits::LATE_RUN_TIME_MIN <= lease.at;

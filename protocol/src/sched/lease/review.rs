@@ -125,7 +125,7 @@ impl Reviewer {
         // While tasks wait, few slots are idle, and those may be of no use for any lease.
         let idle = Vec::from_iter(s.table.claimants.idle().take(RIVALS));
         let is_of_use = |task| idle.len() == RIVALS || idle.iter().any(|it| could_run(s, task, it));
-        for parties in s.table.leases().keys().filter_map(|id| s.table.parties(*id)) {
+        for parties in s.table.all_parties() {
             let (lease, task, holder) = parties;
             if task.leases.last() != Some(&lease.id) || s.ready() > 0 && !is_of_use(task) {
                 continue;

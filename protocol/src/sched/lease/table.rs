@@ -55,6 +55,11 @@ impl LeaseTable {
         Some((lease, self.task(lease.run)?, self.claimants.get(lease.claimant)?))
     }
 
+    /// Returns the [parties](Self::parties) of all leases, the oldest first.
+    pub(super) fn all_parties(&self) -> impl Iterator<Item = (&ActiveLease, &Task, &Claimant)> {
+        self.leases.keys().filter_map(|id| self.parties(*id))
+    }
+
     /// Returns the leases of a run, the oldest first.
     pub(super) fn copies(&self, run: RunId) -> impl Iterator<Item = &ActiveLease> {
         self.task(run).into_iter().flat_map(|task| &task.leases).filter_map(|it| self.lease(*it))
