@@ -227,6 +227,7 @@ impl Node {
         jobs_directory: PathBuf,
         options: NodeOptions,
     ) -> Result<StartedNode, NodeError> {
+        let benchmark = std::thread::spawn(crate::speed::measure);
         let engine = options.start_engine(store.clone())?;
         let platform = Platform::host().ok_or(NodeError::Platform)?;
         let key = membership.key().clone();
@@ -268,7 +269,7 @@ impl Node {
         if options.min_isolation == Isolation::Mapped {
             crate::leasing::early_mapping::sweep(home, own, &store, &records)?;
         }
-        let speed = crate::speed::measure();
+        let speed = benchmark.join().ok().flatten();
         let machine = Capabilities::new(platform, slots, options.memory_bytes / (1024 * 1024));
         let parts = LeasingParts {
             store: store.clone(),

@@ -119,6 +119,8 @@ fn work_for_people(status: &NodeStatus, connected: usize) -> Vec<String> {
 
 fn work_for_scripts(status: &NodeStatus) -> Vec<String> {
     let NodeStatus { builds, leases, wanted, counts, records, .. } = status;
+    // A thunk with a second copy has two leases.
+    let leases = leases.min(wanted);
     vec![
         format!("builds: {}, {leases} of {wanted} thunks leased", counted(builds, "build")),
         format!(
