@@ -35,6 +35,9 @@ pub const CLAIM_CORES: u32 = 1024;
 /// and need their trees fetched for it, so they take turns.
 pub const CLAIM_STREAMS: usize = 8;
 
+/// Time of all slots for which a new requester, or a new session, goes before those that have kept the slots busy.
+pub(crate) const HEAD_START: Span = Span::from_s(30);
+
 /// Interval at which each end of a claim stream sends a message.
 pub const HEARTBEAT: Span = Span::from_s(2);
 

@@ -11,7 +11,8 @@
 //! distribution of its [kind](Kind).
 //!
 //! A machine also *claims* a speed, from a short benchmark. That is known before the first run, and has less noise than
-//! many runs of unequal steps, so it counts until the runs contradict it.
+//! many runs of unequal steps, so it counts until the runs contradict it. If claims miss often, the benchmark does not
+//! resemble this requester's work, and all of them count less.
 //!
 //! Goals: estimates survive edits of the inputs and restarts of the node; memory is bounded. Non-goal: exact times.
 //! Every decision that uses an estimate has to end well if it is wrong.
@@ -60,7 +61,7 @@ const UNKNOWN_KIND: (f32, u32) = (1.0, 2);
 /// runs as the speeds, so their errors are not independent.
 const KIND_DOUBT: f32 = 1.5;
 
-/// Number of recent runs over which a kind is averaged.
+/// Number of recent runs over which a kind, and the error of claims, is averaged.
 const KIND_WINDOW: u32 = 16;
 
 /// Smallest ratio of two speeds that matters, as a logarithm: a quarter.
@@ -288,6 +289,9 @@ pub struct History {
     /// Each claim repeats its speed, so these are not saved.
     #[serde(skip)]
     claims: Recent<Option<PeerId>, Speed, { limits::SCORES_KEPT }>,
+    /// Variance by which claims have lately missed the observed speeds, beyond what chance explains.
+    #[serde(skip)]
+    claims_error: f32,
 }
 
 impl Message for History {
@@ -312,6 +316,7 @@ impl History {
     pub fn speed(&self, machine: Option<PeerId>) -> Speed {
         let observed = self.observed(machine);
         let Some(Speed(claim)) = self.claims.get(&machine) else { return observed };
+        let claim = claim.widened(self.claims_error.max(0.0));
         let (surprise, total) =
             (observed.0.mean - claim.mean, claim.variance + observed.0.variance);
         let is_credible = surprise.abs() <= CONTRADICTION * libm::sqrtf(total);
@@ -334,7 +339,7 @@ impl History {
     }
 
     /// Records the speed that a machine claims, if it claims any.
-    pub(crate) fn hear(&mut self, machine: Option<PeerId>, claim: Option<Speed>) {
+    pub(crate) fn record_claim(&mut self, machine: Option<PeerId>, claim: Option<Speed>) {
         match claim {
             Some(claim) => self.claims.insert(machine, claim, self.runs),
             None => drop(self.claims.0.remove(&machine)),
@@ -385,10 +390,24 @@ impl History {
                 Belief { mean, variance: speed.variance }.widened(noise)
             }
         };
+        if let Some(Speed(claim)) = self.claims.get(&machine) {
+            let error = (learnt.0.mean - claim.mean).powi(2) - learnt.0.variance - claim.variance;
+            self.claims_error += (error - self.claims_error) / KIND_WINDOW as f32;
+        }
         self.machines.insert(machine, learnt.0, self.runs);
         self.steps.insert(step.key, (work, step.call), self.runs);
         self.record_kind(step.kind, (observed + speed.mean).clamp(-MAGNITUDE_MAX, MAGNITUDE_MAX));
         debug_assert!(work.is_valid() && speed.is_valid());
+    }
+
+    /// Records a run that says nothing about its machine, if nothing better is known about its step. The longest steps
+    /// are the likeliest to be disturbed, and the most important to remember.
+    pub(crate) fn record_disturbed(&mut self, step: Step, machine: Option<PeerId>, took: Span) {
+        if self.remembered(step).is_none() {
+            let Belief { mean, variance } = Work::measured(took, self.speed(machine)).belief;
+            let work = Belief { mean: mean.clamp(-MAGNITUDE_MAX, MAGNITUDE_MAX), variance };
+            self.steps.insert(step.key, (work.widened(UNKNOWN_KIND.0), step.kind), self.runs);
+        }
     }
 
     /// Records that another copy has ended first, while this one had lasted for `ran`. Otherwise, the machines whose runs
@@ -491,6 +510,33 @@ mod tests {
         }
         assert!(history.speed(None).exceeds(history.speed(machine(1))));
         assert_eq!(history.speed(machine(2)), Speed::default());
+    }
+
+    #[test]
+    fn claims_count_less_for_all_machines_if_those_of_some_are_wrong() {
+        let weight_of_claim = |speeds: [u64; 4]| {
+            let mut history = History::default();
+            (0..4).for_each(|it| history.record_claim(machine(it), Speed::claimed(1100)));
+            for (number, at) in (0..40).flat_map(|number| (0..4).map(move |at| (number, at))) {
+                history.record(step(number), machine(at), Span::from_s(12) / speeds[at as usize]);
+            }
+            history.record_claim(machine(4), Speed::claimed(1100));
+            1.0 / history.speed(machine(4)).0.variance
+        };
+        assert!(weight_of_claim([1, 1, 1, 1]) > 5.0 * weight_of_claim([1, 2, 3, 4]));
+    }
+
+    #[test]
+    fn a_machine_that_seemed_slow_gets_its_claim_back_after_many_runs_elsewhere() {
+        let mut history = History::default();
+        (0..2).for_each(|it| history.record_claim(machine(it), Speed::claimed(1100)));
+        for number in 0..8 {
+            history.record(step(number), machine(0), Span::from_s(1));
+            history.record(step(number), machine(1), Span::from_s(8));
+        }
+        assert!(history.speed(machine(0)).exceeds(history.speed(machine(1))));
+        (0..=2 * RETRY_RUNS).for_each(|_| history.record(step(0), machine(0), Span::from_s(1)));
+        assert_eq!(history.speed(machine(1)).permille(), 1100);
     }
 
     #[test]

@@ -149,7 +149,7 @@ impl<'a> MeshSim<'a> {
             free_streams: Vec::new(),
             owner_active: vec![false; hosts.len()],
             lacks_speeds,
-            tasks: TaskTable::new(setup),
+            tasks: TaskTable::new(setup, kind),
             thunks: vec![None; setup.graph.tasks().len()],
             job_done_at: vec![SimTime::ZERO; setup.graph.jobs().len()],
             offers: Offers::new(hosts.clone().map(|host| world.is_volunteer(host))),
@@ -497,7 +497,7 @@ impl<'a> MeshSim<'a> {
     }
 
     /// Passes a task to the lease machine.
-    fn offer(&mut self, home: HostId, task: TaskId, session: Option<lease::SessionId>) {
+    fn offer(&mut self, home: HostId, task: TaskId, session: lease::SessionId) {
         let Some(thunk) = self.thunks[task.index()].clone() else { return };
         let (run, name) = (RunId(u64::from(task.0)), tasks::thunk_name(task));
         let class = ResourceClass::of(&thunk.spec().limits);
@@ -510,13 +510,11 @@ impl<'a> MeshSim<'a> {
         let audience =
             self.membership.audience.clone().filter(|_| self.sessions.kind() == TaskKind::Thunks);
         let audience = audience.map(|audience| lease::Input::Audience(run, audience));
-        let session = session.map(|session| lease::Input::Session(run, session));
         self.drive(home, |member, now, actions| {
             member.handle(now, member::Input::Expect(None), actions);
             audience
                 .into_iter()
-                .chain(session)
-                .chain([input])
+                .chain([lease::Input::Session(run, session), input])
                 .for_each(|input| member.lease(now, input, actions));
         });
         self.directors.offer(&self.world, home, task);

@@ -32,11 +32,11 @@ pub(crate) enum TaskKind {
 pub(super) enum Step {
     /// Run a command without the node.
     Run(TaskId),
-    /// Pass a task to the node. A job of thunks lends all cores, and so needs no slots of its own there.
-    Offer(TaskId, Option<SessionId>),
+    /// Pass a task to the node.
+    Offer(TaskId, SessionId),
     /// Take a command from the node.
     Withdraw(TaskId),
-    /// Let the node run offered commands on this number of cores.
+    /// Let the node run offered tasks on this number of cores.
     Lend(SessionId, u32),
 }
 
@@ -94,7 +94,11 @@ impl Sessions {
     /// Adds a ready task. The first one of a job opens its session.
     pub(super) fn submit(&mut self, world: &mut MeshWorld<'_>, task: TaskId) {
         let job = world.setup.graph.task(task).job;
+        let is_first = !self.open.contains_key(&job);
         let session = self.open.entry(job).or_insert_with(|| Session::new(world, job, self.kind));
+        if is_first && self.kind == TaskKind::Thunks {
+            session.apply(world.time(), Input::Cores(world.cores(session.home)), &mut self.steps);
+        }
         let input = match self.kind {
             TaskKind::Thunks => Input::Submit(id_of(task), Need::Thunk { has_devices: false }),
             TaskKind::Commands => {
@@ -138,12 +142,10 @@ impl Sessions {
 
     /// Ends the session of a job that is done.
     pub(super) fn close(&mut self, job: JobId) {
-        let session = self.open.remove(&job);
-        debug_assert!(
-            session.is_some_and(|it| it.at_node.is_empty()
-                && it.machine.running() == 0
-                && it.lent == 0)
-        );
+        let Some(session) = self.open.remove(&job) else { return };
+        debug_assert!(session.at_node.is_empty() && session.machine.running() == 0);
+        debug_assert!(session.lent == 0 || self.kind == TaskKind::Thunks);
+        self.steps.extend((session.lent > 0).then(|| (job, Step::Lend(session.id(), 0))));
     }
 
     pub(super) fn on_timer(&mut self, world: &mut MeshWorld<'_>, job: JobId) {
@@ -254,10 +256,7 @@ impl Session {
                 (Effect::Offer(id), kind) => {
                     let is_command = kind == TaskKind::Commands;
                     self.at_node.insert(id);
-                    steps.push_back((
-                        self.job,
-                        Step::Offer(task_of(id), is_command.then(|| self.id())),
-                    ));
+                    steps.push_back((self.job, Step::Offer(task_of(id), self.id())));
                     answers.extend(is_command.then_some(Input::Posted(id)));
                 }
                 (Effect::Withdraw(id) | Effect::Fail(id, _), TaskKind::Commands) => {

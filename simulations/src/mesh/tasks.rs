@@ -15,6 +15,7 @@ use mesh_protocol::thunk::{
 };
 use mesh_protocol::time::Span;
 
+use super::sessions::TaskKind;
 use crate::simulation::Setup;
 use crate::workload::{Graph, JobId, ObjectId, ObjectOrigin, TaskId};
 
@@ -27,6 +28,7 @@ pub(super) const MIB: u64 = 1 << 20;
 /// Converts tasks into thunks and tracks which tasks are ready.
 pub(super) struct TaskTable<'a> {
     setup: Setup<'a>,
+    task_kind: TaskKind,
     /// Executable that stands for each class of tasks.
     executables: Vec<AbsPath>,
     /// Longest chain that starts with each task.
@@ -82,7 +84,7 @@ pub(super) fn mib(bytes: u64) -> u64 {
 }
 
 impl<'a> TaskTable<'a> {
-    pub(super) fn new(setup: Setup<'a>) -> Self {
+    pub(super) fn new(setup: Setup<'a>, task_kind: TaskKind) -> Self {
         let graph = setup.graph;
         let is_product =
             |object: &&ObjectId| matches!(graph.object(**object).origin, ObjectOrigin::Product(_));
@@ -101,6 +103,7 @@ impl<'a> TaskTable<'a> {
             jobs_left: 0,
             tasks_left: graph.tasks().len() as u64,
             setup,
+            task_kind,
         };
         table.jobs_left = table.job_left.iter().filter(|left| **left > 0).count();
         (0..graph.jobs().len() as u32).for_each(|job| table.update_levels(JobId(job)));
@@ -224,7 +227,11 @@ impl<'a> TaskTable<'a> {
         }
         let mut outputs = BTreeMap::new();
         for tag in self.outputs(task, false).into_keys() {
-            let path = format!("/out/{tag}").parse()?;
+            // With a type, a thunk resembles those of other sessions, as a compile does.
+            let path = match self.task_kind {
+                TaskKind::Thunks => format!("/out/{}/{tag}.o", task.0).parse()?,
+                TaskKind::Commands => format!("/out/{tag}").parse()?,
+            };
             outputs.insert(tag, Output::required(path));
         }
         let memory = (what.memory > 0).then_some(mib(what.memory).saturating_mul(MIB));

@@ -10,14 +10,14 @@
 //! time of start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996), with a bounded credit for those that were
 //! absent. A small build therefore goes before a batch, and a second batch soon shares with the first.
 //!
-//! Non-goals: fairness across workers, each of which keeps its own books; and between the sessions of one requester.
+//! Non-goal: fairness across workers, each of which keeps its own books. A requester divides its share among its sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::job::{JobState, Stage, Stream};
 use super::{Claims, JobKey};
-use crate::limits;
+use crate::limits::{self, HEAD_START};
 use crate::name::{ThunkName, ValueName};
 use crate::peer::{PeerId, StreamId};
 use crate::random::Random;
@@ -25,9 +25,6 @@ use crate::sched::offer::OfferTable;
 use crate::thunk::Thunk;
 use crate::time::{Span, Time};
 use crate::wire::claim::Capabilities;
-
-/// Service for which a new requester goes before those that have kept the worker busy.
-pub(super) const HEAD_START: Span = Span::from_s(30);
 
 /// Service by which a requester must be ahead of another to lose its seat to it. Each change costs a
 /// claim, and the inputs of the leases that go back.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::line::Line;
-use super::tuning::{HOME_PERCENT, LOAD_PERCENT};
+use super::tuning::{HOME_PERCENT, LOAD_PERCENT, RELAY_PERCENT};
 use crate::limits;
 use crate::name::ValueName;
 use crate::peer::{PeerId, StreamId};
@@ -175,7 +175,7 @@ impl Claimant {
     pub(super) fn handicap(&self) -> i32 {
         let busy = if self.cores < self.window.slots { u64::from(self.cores) } else { 0 };
         let load = LOAD_PERCENT as u64 * busy / u64::from(self.window.slots.max(1));
-        load as i32 + if self.line.is_relayed { HOME_PERCENT } else { 0 }
+        load as i32 + if self.line.is_relayed { RELAY_PERCENT } else { 0 }
     }
 
     /// Returns the speed with which its next run is planned. Without `knows_speeds`, all machines are alike.

@@ -74,9 +74,18 @@ pub(super) fn eligible(s: &Schedule, task: &Task, to: &Claimant) -> Result<(), W
 fn admitted(s: &Schedule, task: &Task, to: &Claimant) -> Result<(), WaitReason> {
     match () {
         () if s.table.slots_for(task, to) == 0 && to.reserve == 0 => Err(WaitReason::NoSlots),
+        () if matches!(to.standing.health, Health::Resting(_)) => {
+            suited(s, task, to).and(Err(WaitReason::Backoff))
+        }
+        () => suited(s, task, to),
+    }
+}
+
+/// The conditions of [`eligible`] that hold whatever the slots and the health of a claimant are.
+pub(super) fn suited(s: &Schedule, task: &Task, to: &Claimant) -> Result<(), WaitReason> {
+    match () {
         () if !task.fits(to) => Err(WaitReason::Unfit),
         () if !s.verifier.admits(task.run, to) => Err(WaitReason::Excluded),
-        () if matches!(to.standing.health, Health::Resting(_)) => Err(WaitReason::Backoff),
         () => Ok(()),
     }
 }

@@ -3,6 +3,7 @@
 use super::absences::{Absence, Loss, PATIENCE_MIN};
 use super::claimant::{Claimant, ClaimantId};
 use super::confirmation::doubts_failure;
+use super::eligibility::suited;
 use super::schedule::Schedule;
 use super::task::ActiveLease;
 use super::timers::Timer;
@@ -41,9 +42,7 @@ pub(super) fn fail(s: &mut Schedule, id: LeaseId, peer: Option<PeerId>, failure:
         // It is in no queue while it has a lease.
         task.class.isolation = Isolation::Sandbox;
         let task = &s.table.tasks()[&run];
-        let could = |it: &Claimant| {
-            s.table.slots_for(task, it) > 0 && task.fits(it) && s.verifier.admits(run, it)
-        };
+        let could = |it: &Claimant| s.table.slots_for(task, it) > 0 && suited(s, task, it).is_ok();
         has_copy || s.table.claimants.values().any(could)
     } else if class == FailureClass::Program {
         s.record.avoid_peer(task.name, peer);

@@ -13,7 +13,7 @@ use super::line::Line;
 use super::outputs::total_bytes;
 use super::schedule::Schedule;
 use super::task::{ActiveLease, Task};
-use super::tuning::{DOUBT, LEASE_OVERHEAD, UNKNOWN_WORK};
+use super::tuning::{DOUBT, LEASE_OVERHEAD};
 use crate::limits;
 use crate::sched::history::{Speed, Work};
 use crate::time::Span;
@@ -43,7 +43,7 @@ impl<'a> Estimator<'a> {
     }
 
     pub(super) fn work(&self, task: &Task) -> Work {
-        self.s.record.history().work(task.step).unwrap_or_else(|| Work::guess(UNKNOWN_WORK))
+        self.s.record.work(task)
     }
 
     /// Returns the work of a task, of which a lease has done a part.
@@ -71,9 +71,10 @@ impl<'a> Estimator<'a> {
         let held = inputs.holders.iter().find(|(peer, _)| Some(*peer) == to.and_then(|it| it.peer));
         let missing = inputs.product_bytes.saturating_sub(held.map_or(0, |(_, bytes)| *bytes));
         // Workers are taken to be near each other.
-        let line = self.line(to.filter(|it| it.line.is_known() || it.line.is_relayed).or(source));
+        let known = to.filter(|it| it.line.is_known() || it.line.is_relayed).or(source);
+        let line = known.map_or(self.s.record.unknown_line(), |it| self.line(Some(it)));
         let direct = line.cost(inputs.upload_bytes, self.s.custody.returned_bytes(task));
-        LEASE_OVERHEAD + direct + self.line(None).cost(missing, 0)
+        task.transfers_min.max(LEASE_OVERHEAD + direct + self.line(None).cost(missing, 0))
     }
 
     /// Returns the time from the start of a lease until its result is here.

@@ -11,13 +11,21 @@ use crate::sched::estimate::{Kind, RunTimeStats};
 use crate::sched::speculation::{Overview, RunProgress, Speculation};
 use crate::time::{Span, Time};
 
+/// Part of a lease in which it can be compared with others.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    Run(Kind),
+    /// Its outputs are on their way.
+    Return,
+}
+
 /// The runs of a requester at one time.
 pub(super) struct Lateness<'a> {
     s: &'a Schedule,
     policy: &'a dyn Speculation,
     pub(super) overview: Overview,
-    /// Starts of the unfinished runs of each kind, in order: those of all claimants, and those of each.
-    starts: BTreeMap<(Kind, Option<ClaimantId>), Vec<Time>>,
+    /// Times at which leases have begun each phase, in order: those of all claimants, and those of each.
+    starts: BTreeMap<(Phase, Option<ClaimantId>), Vec<Time>>,
 }
 
 impl<'a> Lateness<'a> {
@@ -70,22 +78,25 @@ impl<'a> Lateness<'a> {
         RunProgress { ran, run_times, speed_permille }
     }
 
-    /// Returns the number of runs of a kind that have lasted about as long as a lease on other machines.
-    fn witnesses(&mut self, lease: &ActiveLease, task: &Task) -> u64 {
+    /// Returns the number of leases on other machines that have been in the same phase for about as long.
+    fn witnesses(&mut self, lease: &ActiveLease, (phase, since): (Phase, Time)) -> u64 {
         let (table, now) = (&self.s.table, self.s.now);
         if self.starts.is_empty() {
             for (lease, task, _) in table.all_parties() {
                 // A copy says nothing about the length of other tasks.
                 let started = lease.started.filter(|_| task.leases.first() == Some(&lease.id));
-                for key in [(task.kind, None), (task.kind, Some(lease.claimant))] {
-                    self.starts.entry(key).or_default().extend(started);
+                for (phase, since) in
+                    [(Phase::Run(task.kind), started), (Phase::Return, lease.ended)]
+                {
+                    for of in [None, Some(lease.claimant)] {
+                        self.starts.entry((phase, of)).or_default().extend(since);
+                    }
                 }
             }
             self.starts.values_mut().for_each(|starts| starts.sort_unstable());
         }
-        let is_old = |started: &Time| now - *started >= lease.ran(now) / 2;
-        let count =
-            |of| self.starts.get(&(task.kind, of)).map_or(0, |it| it.partition_point(is_old));
+        let is_old = |start: &Time| now - *start >= (now - since) / 2;
+        let count = |of| self.starts.get(&(phase, of)).map_or(0, |it| it.partition_point(is_old));
         (count(None) - count(Some(lease.claimant))) as u64
     }
 
@@ -96,20 +107,28 @@ impl<'a> Lateness<'a> {
     ) -> (Option<Span>, Span) {
         let progress = self.progress(parties);
         let urgency = self.policy.urgency(&progress, &self.overview);
-        let Some(ran) = progress.ran else {
+        let Some((started, ran)) = lease.started.zip(progress.ran) else {
             return (
                 urgency.or((self.s.now - lease.at).checked_sub(limits::START_TIMEOUT)),
                 Span::ZERO,
             );
         };
         let steady = self.policy.steady_for(&progress);
-        let would_report = (holder.resumes || holder.is_own()) && lease.pending.is_none();
-        if urgency.is_none() || !would_report || !self.policy.follows_progress() {
+        if urgency.is_none() || !self.policy.follows_progress() {
+            return (urgency, steady);
+        }
+        // If the outputs of several workers are slow, this machine's link is full, and a copy would only add to that.
+        if let Some(ended) = lease.ended {
+            let is_alone = self.witnesses(lease, (Phase::Return, ended)) == 0;
+            return (urgency.filter(|_| is_alone), Span::ZERO);
+        }
+        if !holder.resumes && !holder.is_own() {
             return (urgency, steady);
         }
         // The first runs of a kind that end are its shortest. While most have not ended, a run that its machine reports
         // as healthy is late only after the timeout for hangs.
-        let (ended, witnesses) = (progress.run_times.runs, self.witnesses(lease, task));
+        let witnesses = self.witnesses(lease, (Phase::Run(task.kind), started));
+        let ended = progress.run_times.runs;
         let timeout =
             limits::HEALTHY_RUN_TIME.saturating_mul(if witnesses > 0 { WITNESS_FACTOR } else { 1 });
         (urgency.filter(|_| ended >= witnesses.max(1) || ran >= timeout), steady)

@@ -31,7 +31,7 @@
 //! | layer | modules | job |
 //! |---|---|---|
 //! | inputs | `receive`, `ballots`, `results`, `resumption`, `starvation`, `failures`, `confirmation` | apply messages, results and timers |
-//! | decisions | `round`, `probation`, `review` | give slots to queued tasks, and the remaining ones to moves and copies |
+//! | decisions | `round`, `probation`, `review`, `trials` | give slots to queued tasks, and the remaining ones to moves and copies |
 //! | questions | `eligibility`, `finish`, `lateness` | may a claimant take a task, when would it finish, and is a run late? |
 //! | state | `schedule`, and its parts | keeps tasks, claimants, leases, outputs and experience consistent |
 
@@ -44,6 +44,7 @@ mod deferrals;
 mod eligibility;
 mod failures;
 mod finish;
+mod inputs;
 mod latecomers;
 mod lateness;
 mod line;
@@ -68,6 +69,7 @@ mod task;
 mod tests;
 mod timers;
 mod track_record;
+mod trials;
 mod tuning;
 mod verification;
 
@@ -110,8 +112,8 @@ use crate::wire::claim::{
 };
 use crate::wire::standing::Testimony;
 
-/// Number of tasks, claimants or outputs up to which the invariants are checked. Each check visits all of them.
-const CHECKED_MAX: usize = 64;
+/// Number of tasks, claimants and outputs up to which each input checks the invariants.
+const CHECKED_ALWAYS: usize = 128;
 
 /// Input of the state machine.
 #[derive(Debug)]
@@ -207,6 +209,20 @@ pub enum Input {
     /// The next [`Input::Ready`] is a command. After a failure, its session runs it without a sandbox, which says
     /// nothing about the worker.
     Command(RunId),
+}
+
+impl Input {
+    /// Returns true if it gives no claimant room, and no task a reason to start.
+    fn is_description(&self) -> bool {
+        use Input::{
+            Audience, Command, Final, Guest, Levels, ReportsFailure, Session, Silent, Wish,
+        };
+        let is_of_run = matches!(
+            self,
+            Wish(..) | Audience(..) | Session(..) | Final(_) | Command(_) | Guest(_)
+        );
+        is_of_run || matches!(self, Silent(..) | ReportsFailure(_) | Levels(_))
+    }
 }
 
 /// Effect for the driver to perform.
@@ -383,7 +399,7 @@ impl Leases {
         let own = Claimant::new(Time::ZERO, None, own, Window::default());
         let mut schedule = Schedule::default();
         schedule.table.claimants = Claimants::new(policy.placement.looks_ahead());
-        schedule.record.hear(&own);
+        schedule.record.record_claim(&own);
         schedule.table.claimants.insert(own);
         schedule.update_standing(None);
         Self {
@@ -408,7 +424,7 @@ impl Leases {
         let s = &mut self.schedule;
         if let Some(own) = s.table.claimants.of_mut(None) {
             own.capabilities = own.capabilities.with_speed(permille);
-            s.record.hear(own);
+            s.record.record_claim(own);
             s.record.reputations.mark_changed(None);
         }
     }
@@ -424,18 +440,14 @@ impl Leases {
 
     /// Returns false if the input changes no choice of a round.
     fn apply(&mut self, input: Input) -> bool {
-        let s = &mut self.schedule;
+        let (s, mut needs_round) = (&mut self.schedule, !input.is_description());
         match input {
-            Input::Received(stream, FromWorker::Heartbeat(listed)) => {
-                return receive::on_heartbeat(s, ClaimantId::Stream(stream), &listed);
-            }
-            Input::Received(stream, message @ FromWorker::Started(_)) => {
-                receive::on_message(s, ClaimantId::Stream(stream), message);
-                self.reviewer.schedule(s);
-                return false;
-            }
             Input::Received(stream, message) => {
-                receive::on_message(s, ClaimantId::Stream(stream), message)
+                let is_start = matches!(message, FromWorker::Started(_));
+                needs_round = receive::on_message(s, ClaimantId::Stream(stream), message);
+                if is_start {
+                    self.reviewer.schedule(s);
+                }
             }
             Input::Opened(stream, peer, open) => receive::on_opened(s, (stream, peer), None, open),
             Input::OpenedBy(stream, grant, open) => {
@@ -461,7 +473,7 @@ impl Leases {
             Input::History(history) => {
                 s.latecomers.fastest = history.fastest();
                 s.record.set_history(*history);
-                s.table.claimants.values().for_each(|it| s.record.hear(it));
+                s.table.claimants.values().for_each(|it| s.record.record_claim(it));
                 s.update_all_standings();
             }
             Input::Others(others) => s.members = others.into(),
@@ -505,40 +517,21 @@ impl Leases {
                 let varying = s.verifier.decide(s.now, (peer, work), result, &mut s.effects);
                 varying.into_iter().for_each(|run| s.table.make_private(run));
             }
-            note => {
-                self.note(note);
-                return false;
-            }
-        }
-        true
-    }
 
-    /// Applies an input that only describes a run, a lease or a stream.
-    fn note(&mut self, input: Input) {
-        let Schedule { table, verifier, .. } = &mut self.schedule;
-        match input {
+            // These only describe a run, a lease or a stream.
             Input::Wish(run, wish) => self.next.of(run).wish = wish,
             Input::Audience(run, audience) => self.next.of(run).audience = Some(audience),
             Input::Session(run, session) => self.next.of(run).session = Some(session),
             Input::Final(run) => self.next.of(run).is_final = true,
             Input::Command(run) => self.next.of(run).is_command = true,
-            Input::Guest(run) => table.own.add_guest(run),
-            Input::Silent(stream, at) => table.claimants.expire_at(stream, at),
+            Input::Guest(run) => s.table.own.add_guest(run),
+            Input::Silent(stream, at) => s.table.claimants.expire_at(stream, at),
             Input::ReportsFailure(lease) => {
-                table.lease_mut(lease).into_iter().for_each(|it| it.reports_failure = true)
+                s.table.lease_mut(lease).into_iter().for_each(|it| it.reports_failure = true)
             }
-            Input::Levels(levels) if self.placement.follows_levels() => {
-                for (run, level) in levels.into_iter().filter(|(run, _)| !verifier.is_doubted(*run))
-                {
-                    let Some(task) = table.task(run) else { continue };
-                    let (_, order, _) = task.queue_position;
-                    let key = self.placement.key(level, order, task.input_bytes);
-                    table.reorder(run, level, (key, order, run));
-                }
-            }
-            Input::Levels(_) => {}
-            other => debug_assert!(false, "{other:?} is not applied"),
+            Input::Levels(levels) => round::reorder(s, &mut *self.placement, levels),
         }
+        needs_round
     }
 
     /// Returns the time when [`Leases::handle_timeout`] must be called.
@@ -563,7 +556,7 @@ impl Leases {
                 Timer::Absence(run) => resumption::on_due(s, run),
                 Timer::Confirmation(run) => confirmation::on_due(s, run),
                 Timer::Starved(lease) => starvation::on_due(s, lease),
-                Timer::Trial(lease) => review::on_trial_due(s, lease),
+                Timer::Trial(lease) => trials::on_due(s, lease),
             }
         }
         if has_changed || self.next_round().is_some_and(|at| at <= now) {
@@ -587,17 +580,17 @@ impl Leases {
         while ballots::resume_deferred(s) {
             s.refresh();
         }
-        s.refresh();
+        s.check_standings();
         let round = Round::run(s, &mut *self.placement, self.is_directed);
         s.refresh();
         let is_open = !round.has_declined && s.latecomers.preferred_until(s.now).is_none();
         let probation = self.probation.serve(s, is_open, self.is_directed);
         self.retry = round.retry.into_iter().chain(probation).min().filter(|_| s.ready() > 0);
         self.reviewer.schedule(s);
-        s.check_invariants();
     }
 
     fn conclude(&mut self, effects: &mut Vec<Effect>) {
+        self.schedule.check_invariants();
         self.schedule.notify_idle();
         self.schedule.table.claimants.update_deadlines();
         effects.append(&mut self.schedule.effects);

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use super::Effect;
 use super::claimant::Claimant;
+use super::inputs::SharedInputs;
 use super::places::{Place, Places, Presence};
-use super::ready_queues::SharedInputs;
 use super::task::{InputPlaces, Task};
 use super::tuning::RIVALS;
 use crate::limits;
@@ -302,11 +302,13 @@ impl OutputCustody {
         }
     }
 
-    /// Checks the places, unless there are more than `checked_max`.
-    pub(super) fn check_invariants(&self, checked_max: usize) {
-        if self.places.len() <= checked_max {
-            self.places.check_invariants();
-        }
+    /// Returns the number of outputs whose places are known.
+    pub(super) fn outputs(&self) -> usize {
+        self.places.len()
+    }
+
+    pub(super) fn check_invariants(&self) {
+        self.places.check_invariants();
     }
 }
 

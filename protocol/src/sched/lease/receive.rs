@@ -53,7 +53,7 @@ pub(super) fn on_opened(
     }
     claimant.runs_commands = !open.holds.contains(&no_commands_mark());
     open.holds.into_iter().for_each(|name| claimant.holds.insert(name, true));
-    s.record.hear(&claimant);
+    s.record.record_claim(&claimant);
     claimant.wave_end =
         s.latecomers.on_claim(s.now, is_trusted.then_some(peer), s.record.history());
     s.table.claimants.insert(claimant);
@@ -73,8 +73,9 @@ fn refusal(s: &mut Schedule, peer: PeerId) -> Option<Span> {
     })
 }
 
-pub(super) fn on_message(s: &mut Schedule, from: ClaimantId, message: FromWorker) {
-    let (now, Some(claimant)) = (s.now, s.table.claimants.get_mut(from)) else { return };
+/// Applies a message. Returns false if it changes no choice of a round.
+pub(super) fn on_message(s: &mut Schedule, from: ClaimantId, message: FromWorker) -> bool {
+    let (now, Some(claimant)) = (s.now, s.table.claimants.get_mut(from)) else { return false };
     claimant.last_received = now;
     match message {
         FromWorker::Open(_) => evict_for(s, from, "it opened a stream twice"),
@@ -84,8 +85,11 @@ pub(super) fn on_message(s: &mut Schedule, from: ClaimantId, message: FromWorker
             }
             (claimant.window, claimant.is_notified) = (window, false);
         }
-        FromWorker::Started(id) => _ = s.table.start_lease(now, from, id),
-        FromWorker::Heartbeat(listed) => drop(on_heartbeat(s, from, &listed)),
+        FromWorker::Started(id) => {
+            s.table.start_lease(now, from, id);
+            return false;
+        }
+        FromWorker::Heartbeat(listed) => return on_heartbeat(s, from, &listed),
         FromWorker::Receipt(receipt) => on_receipt(s, from, *receipt),
         FromWorker::Kept(id, kept) => {
             let is_valid = s.table.parties(id).is_some_and(|(lease, task, holder)| {
@@ -107,6 +111,7 @@ pub(super) fn on_message(s: &mut Schedule, from: ClaimantId, message: FromWorker
             }
         }
     }
+    true
 }
 
 fn on_hand_back(s: &mut Schedule, from: ClaimantId, leases: &BTreeSet<LeaseId>) {
@@ -126,9 +131,8 @@ fn on_hand_back(s: &mut Schedule, from: ClaimantId, leases: &BTreeSet<LeaseId>) 
 }
 
 /// Expires the leases that a claimant has not listed for too long. Returns false if there are none.
-pub(super) fn on_heartbeat(s: &mut Schedule, from: ClaimantId, listed: &BTreeSet<LeaseId>) -> bool {
-    let Some(claimant) = s.table.claimants.get_mut(from) else { return false };
-    claimant.last_received = s.now;
+fn on_heartbeat(s: &mut Schedule, from: ClaimantId, listed: &BTreeSet<LeaseId>) -> bool {
+    let Some(claimant) = s.table.claimants.get(from) else { return false };
     let (peer, mut expired) = (claimant.peer, BTreeSet::new());
     for id in claimant.leases.clone() {
         let Some(lease) = s.table.lease_mut(id) else { continue };

@@ -56,7 +56,8 @@ pub(super) fn check_result(
     let Some(lease) = s.table.lease_mut(id) else { return };
     lease.wall_time = signed.reduction.usage.wall_time;
     (lease.pending, lease.kept) = (Some((peer, signed)), kept);
-    (lease.ended, lease.starved_since) = (Some(ended), None);
+    lease.ended = Some(ended);
+    lease.end_starvation(ended);
     if is_timed {
         // The message of its start has been on its way, and that of its end may have been longer.
         lease.started = Some((lease.at + timeline.started).min(ended));
@@ -140,8 +141,12 @@ fn measure(s: &mut Schedule, lease: &ActiveLease, machine: Option<PeerId>) {
     // Neither the transfer of its outputs nor the extraction of a new toolchain shows the speed of the machine.
     let held = lease.ended.unwrap_or(now) - started;
     let took = if lease.wall_time > Span::ZERO { lease.wall_time.min(held) } else { held };
-    if !lease.is_disturbed && !lease.reports_failure {
-        s.record.measure(now, task, machine, took);
+    match (lease.reports_failure, lease.is_disturbed) {
+        (true, _) => {}
+        (false, false) => s.record.measure(now, task, machine, took),
+        (false, true) => {
+            s.record.measure_disturbed(task.step, machine, took.min(held - lease.starved))
+        }
     }
     for other in s.table.copies(lease.run).filter(|it| !it.is_disturbed && it.pending.is_none()) {
         if let Some((holder, started)) = s.table.claimants.get(other.claimant).zip(other.started) {

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 use super::absences::PATIENCE_MIN;
 use super::claimant::{Claimant, ClaimantId};
+use super::eligibility::suited;
 use super::failures::lose_lease;
 use super::schedule::Schedule;
 use super::task::ActiveLease;
@@ -46,8 +47,7 @@ pub(super) fn adopt_orphan(s: &mut Schedule, run: RunId) {
     // The job has its core already, whatever the window and the health of the worker are.
     let accepts = |it: &Claimant| {
         it.leases.len() < limits::CLAIM_LEASES
-            && task.fits(it)
-            && s.verifier.admits(run, it)
+            && suited(s, task, it).is_ok()
             && !s.record.has_failed(task.name, it.peer)
     };
     let is_further = |it: &ActiveLease| {

@@ -2,9 +2,9 @@
 //!
 //! | remedy | lease |
 //! |---|---|
-//! | move | it has not started, or has only just started on a much slower machine |
+//! | move | it has not started; or its machine is much slower, and it is young or a copy itself |
 //! | copy | its machine is much slower, its owner has returned, or its outputs are slow to arrive |
-//! | trial | it is [late](super::lateness). It may be stuck or just long, so this copy has a limited time |
+//! | [trial](super::trials) | it is [late](super::lateness) |
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -17,9 +17,9 @@ use super::lateness::Lateness;
 use super::probation::newcomers;
 use super::schedule::Schedule;
 use super::task::{ActiveLease, Task};
-use super::timers::Timer;
+use super::trials;
 use super::tuning::{
-    DOUBT, PATIENCE_DIVISOR, RESTART_GAIN, REVIEW_INTERVAL, REVIEW_PER_LEASE, RIVALS, TRIAL_TIME,
+    DOUBT, PATIENCE_DIVISOR, RESTART_GAIN, REVIEW_INTERVAL, REVIEW_PER_LEASE, RIVALS,
 };
 use crate::limits;
 use crate::sched::history::Work;
@@ -46,8 +46,10 @@ struct Outlook {
     is_in_transfer: bool,
     /// Set if it is late.
     urgency: Option<Span>,
-    /// True if its task may get a further copy, and if that may be a trial.
-    may_copy: (bool, bool),
+    /// True if its task may get a further copy.
+    may_copy: bool,
+    /// True if that copy may be a trial.
+    may_try: bool,
 }
 
 pub(super) struct Reviewer {
@@ -104,7 +106,7 @@ impl Reviewer {
             match best {
                 Some((to, remedy)) => {
                     copies = copies.saturating_sub((remedy != Remedy::Move).into());
-                    apply(s, outlook.lease, to, remedy);
+                    apply(s, &outlook, to, remedy);
                 }
                 None if case.wants_a_worker() => {
                     *self.wanted.entry(case.task.class).or_default() += 1
@@ -148,7 +150,7 @@ impl Reviewer {
             let first = s.table.copies(task.run).next().map_or(lease.at, |it| it.at);
             let may_copy = task.leases.len() < self.policy.copies_of_one()
                 && waited >= (lease.at - first).saturating_mul(limits::LEASE_COPY_PATIENCE);
-            let may_copy = (may_copy, may_copy && task.next_trial <= s.now);
+            let may_try = may_copy && task.next_trial <= s.now;
             let (urgency, until_late) = lateness.urgency(parties);
             let stalled = lease.starved_since.or(lease.ended).map(|since| s.now - since);
             let length = stalled.or(lease.started.map(|_| waited.max(run_time))).unwrap_or(waited);
@@ -156,7 +158,7 @@ impl Reviewer {
             if until_late > Span::ZERO {
                 steady = steady.min(until_late);
             }
-            let urgency = urgency.filter(|_| may_copy.1);
+            let urgency = urgency.filter(|_| may_try);
             outlooks.push(Outlook {
                 lease: lease.id,
                 work,
@@ -164,6 +166,7 @@ impl Reviewer {
                 is_in_transfer,
                 urgency,
                 may_copy,
+                may_try,
             });
         }
         (outlooks, lateness.overview, steady)
@@ -269,12 +272,12 @@ impl<'a> Case<'a> {
         if !self.policy.follows_progress() {
             return (urgency.is_some() && is_taken).then_some(Remedy::Copy);
         }
-        let least = if to.is_own() { TRIAL_TIME } else { ran.min(TRIAL_TIME) };
-        let time = usual.saturating_mul(2).max(least).max(ran / PATIENCE_DIVISOR);
-        let time = urgency.map_or(time, |_| time.max(task.trial_time.saturating_mul(2)));
         let has_waited = self.lease.started.is_none() || usual <= ran;
         let is_due = urgency.is_some() && is_taken && has_waited || self.is_doubted_by(to);
-        is_due.then_some(Remedy::Trial(time.max(limits::LATE_RUN_TIME_MIN)))
+        is_due.then(|| match urgency {
+            Some(_) => Remedy::Trial(trials::time_if_late(task, to, usual, ran)),
+            None => Remedy::Trial(trials::time(to, usual, ran)),
+        })
     }
 
     /// Returns the remedy if a new lease takes this long, and ends sooner even if nothing is wrong with the old one.
@@ -292,12 +295,17 @@ impl<'a> Case<'a> {
         if lease.started.is_none() && lease.pending.is_none() {
             return (is_single && again <= left).then_some(Remedy::Move);
         }
-        let may_copy = self.policy.follows_progress() || lease.pending.is_some();
-        let is_young = lease.ran(self.e.s.now) < again / DOUBT
-            && !lease.is_disturbed
-            && lease.pending.is_none();
-        (may_copy && self.outlook.may_copy.0 && is_clearly_sooner(again, left))
-            .then_some(if is_young && is_single { Remedy::Move } else { Remedy::Copy })
+        let (s, is_running) = (self.e.s, lease.pending.is_none());
+        if is_running && !self.policy.follows_progress() || !is_clearly_sooner(again, left) {
+            return None;
+        }
+        if self.outlook.may_copy {
+            let is_young = is_running && !lease.is_disturbed && lease.ran(s.now) < again / DOUBT;
+            return Some(if is_young && is_single { Remedy::Move } else { Remedy::Copy });
+        }
+        // A copy may have got the only idle slot, on a slow machine. It must not keep faster ones from the task.
+        let runs = |it: &ActiveLease| it.started.is_some() && it.pending.is_none();
+        (!is_single && s.table.copies(task.run).all(runs)).then_some(Remedy::Move)
     }
 
     /// Returns true if a worker has the large inputs that the holder waits for, and waits for none itself.
@@ -317,7 +325,7 @@ impl<'a> Case<'a> {
         let here = || self.e.work(self.task).time_at(to.standing.speed) + limits::LATE_RUN_TIME_MIN;
         let is_unconfirmed = |it: &Claimant| history.observed(it.peer).may_trail(it.standing.speed);
         to.is_own()
-            && self.outlook.may_copy.1
+            && self.outlook.may_try
             && self.lease.pending.is_none()
             && !self.holder.standing.is_preferred
             && (is_unconfirmed(self.holder) || is_unconfirmed(to))
@@ -325,14 +333,25 @@ impl<'a> Case<'a> {
     }
 }
 
-fn apply(s: &mut Schedule, lease: LeaseId, to: ClaimantId, remedy: Remedy) {
+fn apply(s: &mut Schedule, outlook: &Outlook, to: ClaimantId, remedy: Remedy) {
+    let lease = outlook.lease;
     let Some((old, task, _)) = s.table.parties(lease) else { return };
     let (run, name, has_started) = (task.run, task.name, old.started.is_some());
+    let is_recalled = outlook.is_in_transfer && to == ClaimantId::Own;
+    let overdue = is_recalled.then(|| (s.now - old.ended.unwrap_or(old.at)).saturating_mul(2));
+    let trial = match remedy {
+        Remedy::Move => old.trial,
+        Remedy::Copy => None,
+        Remedy::Trial(time) => Some(time),
+    };
+    if let Some((task, overdue)) = s.table.task_mut(run).zip(overdue) {
+        task.transfers_min = overdue;
+    }
     if remedy == Remedy::Move {
         if has_started {
             s.cancel(lease)
         } else {
-            _ = s.revoke(lease)
+            s.revoke(lease);
         }
         s.table.task_mut(run).into_iter().for_each(|task| task.restarts += 1);
         s.counts.moved += 1;
@@ -341,33 +360,7 @@ fn apply(s: &mut Schedule, lease: LeaseId, to: ClaimantId, remedy: Remedy) {
         s.counts.speculated += 1;
         s.report(LeaseEvent::Speculated(name, to));
     }
-    let copy = s.grant(run, to).and_then(|id| s.table.lease_mut(id));
-    if let (Some(copy), Remedy::Trial(time)) = (copy, remedy) {
-        copy.trial = Some(time);
-        s.timers.set(s.now + time, Timer::Trial(copy.id));
+    if let Some((copy, time)) = s.grant(run, to).zip(trial) {
+        trials::begin(s, copy, time);
     }
-}
-
-/// Ends a trial whose time is over. Its task is long, or both machines are stuck, so the next trial comes much later and
-/// goes to another machine.
-pub(super) fn on_trial_due(s: &mut Schedule, id: LeaseId) {
-    let Some(copy) = s.table.lease(id).filter(|it| it.pending.is_none()) else { return };
-    let Some((time, first)) = copy.trial.zip(s.table.copies(copy.run).next()) else { return };
-    if first.id == id || first.starved_since.is_some() {
-        return;
-    }
-    let end = copy.started.map_or(copy.at + limits::START_TIMEOUT, |at| at + time);
-    if s.now < end {
-        return s.timers.set(end.min(s.now + time), Timer::Trial(id));
-    }
-    let (run, claimant, since) = (copy.run, copy.claimant, first.at);
-    s.cancel(id);
-    let Some(task) = s.table.task_mut(run) else { return };
-    // Among tasks of nearly equal lengths, two slow runs are likelier than a long task.
-    let times = s.record.run_times().get(task.kind);
-    let is_chance = task.tried.is_empty() && times.deviation < times.mean / 4;
-    let patience = if is_chance { 1 } else { limits::LEASE_COPY_PATIENCE };
-    task.next_trial = since + (s.now - since).saturating_mul(patience);
-    task.tried.push(claimant);
-    task.trial_time = time;
 }

@@ -18,6 +18,7 @@ use super::tuning::{DOUBT, PATIENCE_DIVISOR, REVIEW_INTERVAL, RIVALS};
 use crate::limits;
 use crate::sched::force::{Failure, RunId};
 use crate::sched::history::{History, Speed, Work};
+use crate::sched::level::Level;
 use crate::sched::placement::{Candidate, Placement};
 use crate::time::{Span, Time};
 use crate::wire::admission::Cohort;
@@ -38,6 +39,23 @@ pub(super) fn position(
     let later = each.saturating_mul(level.thunks.saturating_sub(1).into());
     let path = work.time_at(Speed::default()) + later;
     (placement.remembered_key(level, order, bytes, path), order, task.run)
+}
+
+/// Gives tasks their new levels, if the policy follows those. Second runs stay at the head of their queues.
+pub(super) fn reorder(
+    s: &mut Schedule,
+    placement: &mut dyn Placement,
+    levels: Vec<(RunId, Level)>,
+) {
+    if !placement.follows_levels() {
+        return;
+    }
+    for (run, level) in levels.into_iter().filter(|(run, _)| !s.verifier.is_doubted(*run)) {
+        let Some(task) = s.table.task(run) else { continue };
+        let (_, order, _) = task.queue_position;
+        let key = placement.key(level, order, task.input_bytes);
+        s.table.reorder(run, level, (key, order, run));
+    }
 }
 
 /// Result of the turn of one claimant.
@@ -166,6 +184,8 @@ impl<'a> Round<'a> {
             let has_seen_all = first >= s.ready().min(limits::LEASE_CHOICE);
             return if has_seen_all { Turn::Declined } else { Turn::Passed };
         }
+        // The policy must not pass over the session whose turn it is.
+        let rest = &rest[..rest.iter().take_while(|it| it.session == rest[0].session).count()];
         let candidates = Vec::from_iter(rest.iter().map(|task| candidate(s, task, to)));
         let chosen = self.placement.choose(&to.capabilities, &candidates);
         Turn::Grant(rest.get(chosen).unwrap_or(&rest[0]).run, to.id)
@@ -195,14 +215,12 @@ impl<'a> Round<'a> {
             is_withheld.set(is_withheld.get() || answer == Some(Err(WaitReason::Inputs)));
             answer == Some(Ok(()))
         };
-        let positions = match to.is_own() {
-            true => queues.first_for_own(&to.capabilities, |it| s.table.own.has_room(it, 1), suits),
-            false => queues.first_for(&to.capabilities, to.cohort.is_some(), suits),
-        };
+        let is_open = |session| !to.is_own() || s.table.own.has_room(session, 1);
+        let runs = queues.first_for(&to.capabilities, to.cohort.is_some(), is_open, suits);
         if is_withheld.get() {
             self.retry_at(s.now + REVIEW_INTERVAL);
         }
-        positions.into_iter().filter_map(|(_, _, run)| s.table.task(run)).collect()
+        runs.into_iter().filter_map(|run| s.table.task(run)).collect()
     }
 
     /// Runs the doubted tasks here that no claimant could run, even if the builds want no slots of this machine.

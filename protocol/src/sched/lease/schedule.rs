@@ -5,21 +5,24 @@ use std::sync::Arc;
 
 use super::absences::Absences;
 use super::claimant::{Claimant, ClaimantId, Health, Standing};
+use super::inputs::SharedInputs;
 use super::latecomers::Latecomers;
 use super::outputs::OutputCustody;
-use super::ready_queues::SharedInputs;
 use super::table::LeaseTable;
 use super::task::Task;
 use super::timers::Timers;
 use super::track_record::TrackRecord;
 use super::verification::Verifier;
-use super::{CHECKED_MAX, Effect, LeaseCounters, LeaseEvent};
+use super::{CHECKED_ALWAYS, Effect, LeaseCounters, LeaseEvent};
 use crate::disclosure::Audience;
 use crate::graph::Outputs;
 use crate::peer::PeerId;
 use crate::sched::force::{Failure, FailureClass, RunId};
 use crate::time::{Span, Time};
 use crate::wire::claim::{FromRequester, LeaseId};
+
+/// Number of entries that checks visit for each input, beyond [`CHECKED_ALWAYS`]. Each visits all, so they become rarer.
+const CHECKED_EACH: usize = 8;
 
 #[derive(Default)]
 pub(super) struct Schedule {
@@ -43,6 +46,8 @@ pub(super) struct Schedule {
     pub(super) check_slots: u32,
     /// Time at which the last worker claims again that was refused for lack of a place.
     pub(super) last_return: Time,
+    /// Number of inputs since the invariants were checked.
+    unchecked: usize,
 }
 
 impl Schedule {
@@ -74,13 +79,14 @@ impl Schedule {
         let (task, claimant) = (self.table.task(run)?, self.table.claimants.get(to)?);
         debug_assert!(self.verifier.admits(run, claimant));
         let (lease, name, thunk) = (LeaseId(self.counts.leased), task.name, task.thunk.clone());
+        let time = self.record.work(task).time_at(claimant.standing.speed);
         if claimant.is_own() {
             self.custody.copy_inputs(self.now, task, &mut self.effects);
         } else if let Some(terms) = self.custody.terms(lease, task, claimant) {
             self.send(to, FromRequester::Terms(terms));
         }
         self.absences.remove(run);
-        let cores = self.table.add_lease(self.now, lease, run, to)?;
+        let cores = self.table.add_lease(self.now, lease, run, to, time)?;
         self.table.claimants.reindex();
         self.counts.leased += 1;
         self.report(LeaseEvent::Leased(lease, name, to));
@@ -244,21 +250,30 @@ impl Schedule {
         }
     }
 
-    /// Checks the invariants after each round, in builds with assertions.
-    pub(super) fn check_invariants(&self) {
+    /// Checks the invariants after an input, in builds with assertions.
+    pub(super) fn check_invariants(&mut self) {
         let (tasks, claimants) = (self.table.tasks(), &self.table.claimants);
-        if !cfg!(debug_assertions) || tasks.len().max(claimants.workers() as usize) > CHECKED_MAX {
+        self.unchecked += 1;
+        let size = tasks.len() + claimants.workers() as usize + self.custody.outputs();
+        if !cfg!(debug_assertions) || size > CHECKED_ALWAYS && self.unchecked < size / CHECKED_EACH
+        {
             return;
         }
+        self.unchecked = 0;
         self.table.check_invariants();
         debug_assert!(self.absences.runs().all(|run| self.table.is_queued(run)));
         let unconfirmed = tasks.values().filter(|task| task.unconfirmed.is_some());
         debug_assert_eq!(unconfirmed.count(), self.record.unconfirmed());
         self.verifier.check_invariants(|run| tasks.contains_key(run));
         debug_assert!(tasks.values().all(|it| it.is_public == self.verifier.is_public(it.run)));
+        self.custody.check_invariants();
+    }
+
+    /// Checks that the standings are up to date after a refresh, whenever the other invariants were checked last.
+    pub(super) fn check_standings(&self) {
         // A speed also changes with the runs of others. The next claim brings that up to date.
         let current = |it: &Claimant| Standing { speed: it.standing.speed, ..self.standing(it) };
-        debug_assert!(claimants.values().all(|it| it.standing == current(it)));
-        self.custody.check_invariants(CHECKED_MAX);
+        let mut claimants = self.table.claimants.values();
+        debug_assert!(self.unchecked > 0 || claimants.all(|it| it.standing == current(it)));
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn on_starved(s: &mut Schedule, of: ClaimantId, starved: &BTreeSet<Le
         if is_starved && lease.starved_since.is_none() {
             (lease.starved_since, lease.is_disturbed) = (Some(now), true);
             s.timers.set(now + limits::STARVED_MIN, Timer::Starved(id));
-        } else if !is_starved && let Some(since) = lease.starved_since.take() {
+        } else if !is_starved && let Some(since) = lease.end_starvation(now) {
             let (run, done) = (lease.run, lease.ran(since));
             let later = s.table.copies(run).filter(|it| it.at >= since && it.pending.is_none());
             let behind = later.filter(|it| it.ran(now) < done).map(|it| it.id);

@@ -11,7 +11,7 @@ use crate::limits;
 use crate::sched::force::RunId;
 use crate::sched::level::Level;
 use crate::thunk::DeviceCounts;
-use crate::time::Time;
+use crate::time::{Span, Time};
 use crate::wire::claim::{LeaseId, Window};
 
 /// Each task is either queued or leased, and each lease counts in the window of its claimant.
@@ -116,16 +116,17 @@ impl LeaseTable {
     pub(super) fn make_private(&mut self, run: RunId) {
         let Some(task) = self.tasks.get_mut(&run) else { return };
         task.is_public = false;
-        self.queues.make_private(task.class, task.queue_position);
+        self.queues.make_private(task.class, task.queue_position, task.session);
     }
 
-    /// Adds a lease, and returns its number of cores.
+    /// Adds a lease whose run is expected to take `time`, and returns its number of cores.
     pub(super) fn add_lease(
         &mut self,
         now: Time,
         lease: LeaseId,
         run: RunId,
         to: ClaimantId,
+        time: Span,
     ) -> Option<u32> {
         let cores = self.cores_on(self.task(run)?, self.claimants.get(to)?);
         let (task, claimant) = (self.tasks.get_mut(&run)?, self.claimants.get_mut(to)?);
@@ -138,6 +139,7 @@ impl LeaseTable {
         (claimant.last_lease, claimant.is_notified) = (Some(lease), false);
         task.heavy.iter().for_each(|name| claimant.holds.insert(*name, false));
         task.leases.push(lease);
+        self.queues.charge(task.session, time.saturating_mul(cores.into()), self.leases.len() + 1);
         self.queues.remove(task.class, task.queue_position, task.session);
         self.leases.insert(lease, ActiveLease::new(now, lease, run, claimant, cores));
         Some(cores)

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::claimant::{Claimant, ClaimantId};
+use super::inputs;
 use super::own_slots::SessionId;
-use super::ready_queues;
 use super::ready_queues::QueuePosition;
 use crate::limits;
 use crate::name::{ThunkName, ValueName};
@@ -80,6 +80,8 @@ pub(super) struct Task {
     pub(super) losses: u32,
     /// Number of times that it was moved, or taken back from a busy worker.
     pub(super) restarts: u32,
+    /// Time that its transfers were expected to take when this machine took it over because of them.
+    pub(super) transfers_min: Span,
     /// Claimants whose trials of it have not ended in time, and the earliest time for another one.
     pub(super) tried: Vec<ClaimantId>,
     pub(super) next_trial: Time,
@@ -109,7 +111,9 @@ pub(super) struct ActiveLease {
     pub(super) started: Option<Time>,
     /// Time since which the worker has no core for it.
     pub(super) starved_since: Option<Time>,
-    /// True if it has starved or was resumed, so that its times say nothing about its step, machine or line.
+    /// Total time for which it has starved before.
+    pub(super) starved: Span,
+    /// True if it has starved or was resumed, so that its times say nothing about its machine or line.
     pub(super) is_disturbed: bool,
     /// Time of its program, as its result states it; zero if unknown.
     pub(super) wall_time: Span,
@@ -137,6 +141,7 @@ impl ActiveLease {
             at: now,
             started: to.is_own().then_some(now),
             starved_since: None,
+            starved: Span::ZERO,
             is_disturbed: false,
             wall_time: Span::ZERO,
             reports_failure: false,
@@ -145,6 +150,13 @@ impl ActiveLease {
             ended: None,
             kept: KeptOutputs::new(),
         }
+    }
+
+    /// Returns the time at which it had begun to starve, if it has.
+    pub(super) fn end_starvation(&mut self, now: Time) -> Option<Time> {
+        let since = self.starved_since.take()?;
+        self.starved += now - since;
+        Some(since)
     }
 
     /// Returns the time since its start.
@@ -177,9 +189,9 @@ impl Task {
             level,
             queue_position: (0, 0, run),
             class: ResourceClass::of(&thunk.spec().limits),
-            heavy: ready_queues::heavy_inputs(&thunk),
-            trees: ready_queues::trees(&thunk).take(limits::OFFER_TREES).collect(),
-            input_bytes: ready_queues::input_bytes(&thunk),
+            heavy: inputs::heavy_inputs(&thunk),
+            trees: inputs::trees(&thunk).take(limits::OFFER_TREES).collect(),
+            input_bytes: inputs::input_bytes(&thunk),
             inputs: InputPlaces::default(),
             wish: Wish::default(),
             ready_at: now,
@@ -187,6 +199,7 @@ impl Task {
             failures: 0,
             losses: 0,
             restarts: 0,
+            transfers_min: Span::ZERO,
             tried: Vec::new(),
             next_trial: now,
             trial_time: Span::ZERO,

@@ -16,6 +16,7 @@ mod stragglers;
 mod stuck;
 mod transfers;
 mod tunables;
+mod turns;
 mod verifier;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -6,11 +6,12 @@ use super::claimant::{Claimant, Health};
 use super::line::Line;
 use super::own_slots::SessionId;
 use super::task::Task;
+use super::tuning::UNKNOWN_WORK;
 use crate::limits;
 use crate::name::ThunkName;
 use crate::peer::PeerId;
 use crate::sched::estimate::{Kind, RunTimeTable};
-use crate::sched::history::{History, Speed, Step};
+use crate::sched::history::{History, Speed, Step, Work};
 use crate::sched::reputation::{Reputations, Trust};
 use crate::time::{Span, Time};
 
@@ -23,6 +24,8 @@ pub(super) struct TrackRecord {
     history: History,
     /// The lines to all near workers, as one; `None` until one is measured.
     near: Option<Line>,
+    /// The lines to all workers, as one.
+    all: Line,
     /// Kinds that belong to sessions of the current batch, and a number that no earlier batch has.
     batch_kinds: BTreeSet<Kind>,
     batch: u64,
@@ -49,24 +52,34 @@ impl TrackRecord {
         &self.history
     }
 
+    pub(super) fn work(&self, task: &Task) -> Work {
+        self.history.work(task.step).unwrap_or_else(|| Work::guess(UNKNOWN_WORK))
+    }
+
     pub(super) fn set_history(&mut self, history: History) {
         (self.batch, self.history) = (history.runs(), history);
     }
 
     /// Records the speed that a machine has measured for itself. That of a volunteer may be a lie to attract work, so it
     /// counts only up to the speed of this machine.
-    pub(super) fn hear(&mut self, claimant: &Claimant) {
+    pub(super) fn record_claim(&mut self, claimant: &Claimant) {
         let speed = Speed::claimed(claimant.capabilities.speed_permille);
         let own = self.history.speed(None);
         let speed = speed.map(|it| if claimant.cohort.is_some() { it.min(own) } else { it });
-        self.history.hear(claimant.peer, speed);
+        self.history.record_claim(claimant.peer, speed);
     }
 
     pub(super) fn near(&self) -> &Line {
         self.near.as_ref().unwrap_or(&Line::NEAR)
     }
 
-    /// Applies a measurement to the line of a worker, and to that of all near ones.
+    /// Returns the line to a worker that is not measured. If those to the others are slow, this machine's own link
+    /// probably is.
+    pub(super) fn unknown_line(&self) -> &Line {
+        if self.all.is_slow() { &self.all } else { self.near() }
+    }
+
+    /// Applies a measurement to the line of a worker, and to those that stand for several.
     pub(super) fn measure_line(
         &mut self,
         worker: Option<&mut Claimant>,
@@ -74,6 +87,7 @@ impl TrackRecord {
     ) {
         let Some(Claimant { line, .. }) = worker else { return };
         measure(line);
+        measure(&mut self.all);
         if !line.is_slow() {
             measure(self.near.get_or_insert(Line::NEAR));
         }
@@ -133,6 +147,11 @@ impl TrackRecord {
         self.run_times.record(task.kind, took);
         self.history.record(task.step, peer, took);
         self.update_speed(now, peer);
+    }
+
+    /// Records the time for which a disturbed run has made progress.
+    pub(super) fn measure_disturbed(&mut self, step: Step, peer: Option<PeerId>, took: Span) {
+        self.history.record_disturbed(step, peer, took);
     }
 
     /// Copies the speed of a machine to its reputation, which `status` shows.

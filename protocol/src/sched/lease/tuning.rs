@@ -16,15 +16,17 @@ pub(super) const NEAR_PER_KIB: Span = Span::from_us(10);
 /// Time per KiB from which a link counts as slow: 2.5 MB/s for one of its transfers.
 pub(super) const SLOW_PER_KIB: Span = Span::from_us(400);
 
-/// Percentage by which this machine counts as faster, and one behind a relay as slower. Work at home needs nobody's
-/// cores or network, and the owner of a relay pays for every byte twice.
-pub(super) const HOME_PERCENT: i32 = 25;
+/// Percentage by which this machine counts as faster. Work at home needs nobody's cores or network.
+pub(super) const HOME_PERCENT: i32 = 15;
+
+/// Percentage by which a machine behind a relay counts as slower. The owner of a relay pays for every byte twice.
+pub(super) const RELAY_PERCENT: i32 = 25;
 
 /// Percentage by which a full machine counts as slower than an idle one, because its cores share caches and power.
 pub(super) const LOAD_PERCENT: i32 = 15;
 
-/// Estimates err. A wait or a copy has to gain this part of its time, as a divisor; and what has stalled is expected to
-/// stall this many times as long again.
+/// Estimates err. A wait or a copy has to gain this part of its time, as a divisor; what has stalled is expected to
+/// stall this many times as long again; and a late task may be this many times as long as usual.
 pub(super) const DOUBT: u64 = 8;
 
 /// Number of the fastest machines with which a slot is compared, and of those that decline before a round skips the
@@ -58,3 +60,6 @@ pub(super) const STARVED_QUEUED: Span = Span::from_s(2);
 
 /// Number of new volunteers whose probation begins at once, and of their leases if nobody else works for a requester.
 pub(super) const NEWCOMERS: usize = 16;
+
+/// Factor by which the share of a batch is smaller than that of a session with a shorter queue.
+pub(super) const BATCH_FACTOR: u64 = 16;

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use super::claimant::Claimant;
 use super::deferrals::{Deferrals, Deferred, runs_of};
 use super::task::Task;
-use super::{CHECKED_MAX, Effect};
+use super::{CHECKED_ALWAYS, Effect};
 use crate::disclosure::Audience;
 use crate::limits;
 use crate::name::ThunkName;
@@ -312,7 +312,7 @@ impl Verifier {
         let may_wait =
             |it: &Deferred| has_lease(it.lease) && self.volunteers.is_proven(it.ballot.peer);
         let due = self.deferred.take_due(is_open, may_wait);
-        if cfg!(debug_assertions) && self.cases.len() <= CHECKED_MAX {
+        if cfg!(debug_assertions) && self.cases.len() <= CHECKED_ALWAYS {
             self.deferred.check_invariants(|it| {
                 may_wait(it) && it.checks.last().is_some_and(|it| is_open(*it))
             });

@@ -2,8 +2,9 @@
 
 use proptest::prelude::*;
 
-use super::super::turns::{HEAD_START, TURN};
+use super::super::turns::TURN;
 use super::*;
+use crate::limits::HEAD_START;
 
 /// A worker whose requesters offer every few seconds, and fill its windows at once.
 struct Pool {

@@ -90,7 +90,7 @@ fn each_kept_output_arrives_or_is_lost_exactly_once() {
             }
             let known = custody.absent_among(absent.iter().copied());
             assert_eq!(BTreeSet::from_iter(known.into_values().flatten()), absent, "seed {seed}");
-            custody.check_invariants(usize::MAX);
+            custody.check_invariants();
         }
         assert!(absent.is_empty(), "seed {seed}");
     }

@@ -8,7 +8,7 @@ const ONE: SessionId = SessionId(1);
 const OTHER: SessionId = SessionId(2);
 
 impl Bench {
-    fn ready_in(&mut self, session: SessionId, cpus: u16) -> ThunkName {
+    pub(super) fn ready_in(&mut self, session: SessionId, cpus: u16) -> ThunkName {
         let run = RunId(self.next_run);
         self.next_run += 1;
         let mut spec = thunk(&format!("{}.o", run.0), "tree").spec().clone();

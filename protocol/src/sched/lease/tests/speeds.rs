@@ -3,7 +3,7 @@
 use super::*;
 use crate::sched::estimate::Kind;
 use crate::sched::history::Step;
-use crate::wire::claim::progress_mark;
+use crate::wire::claim::{Progress, progress_mark};
 
 /// Returns a machine that remembers these steps with their seconds here, and workers with these speeds in percent.
 fn remembering(steps: &[(&str, u64)], speeds: &[u64]) -> Bench {
@@ -175,13 +175,30 @@ fn runs_overrule_a_false_claim_and_a_new_claim_does_not_bring_it_back() {
 }
 
 #[test]
+fn a_step_that_has_starved_is_remembered_without_that_time_and_blames_no_machine() {
+    let mut bench = Bench::new();
+    bench.open_claiming(1, 1, 1100).ready("long.o");
+    let (lease, name) = bench.one();
+    let starved = |starved| FromWorker::Progress(Progress { starved, ..Progress::default() });
+    bench.receive(1, FromWorker::Started(lease)).pass_beside(Span::from_s(6), &[1]);
+    bench.receive(1, starved([lease].into())).pass_beside(Span::from_s(4), &[1]);
+    bench.receive(1, starved([].into())).pass_beside(Span::from_s(2), &[1]);
+    bench.receipt(1, lease, Ok(reduced(name)));
+    let (history, thunk) = (bench.leases.history(), thunk("long.o", "tree"));
+    let work = history.remembered(Step::of(&thunk, Kind::of(&thunk))).unwrap();
+    let speed = history.speed(Some(peer(1)));
+    assert_eq!((work.is_exact, speed.permille()), (false, 1100));
+    assert!(work.time_at(speed).abs_diff(Span::from_s(8)) < Span::from_ms(1));
+}
+
+#[test]
 fn a_volunteer_is_believed_to_be_slower_than_this_machine_but_not_faster() {
     for (permille, believed) in [(500, 500), (u32::MAX, 1200)] {
         let mut bench = Bench::new();
         bench.leases.set_speed(1200);
         let mut volunteer = super::verifier::volunteer(1);
         volunteer.capabilities = MACHINE.with_speed(permille);
-        bench.leases.schedule.record.hear(&volunteer);
+        bench.leases.schedule.record.record_claim(&volunteer);
         assert_eq!(bench.leases.history().speed(Some(peer(1))).permille(), believed);
     }
 }

@@ -137,6 +137,30 @@ fn trials_grow_until_a_stuck_run_among_short_ones_fits() {
 }
 
 #[test]
+fn the_first_trial_suffices_for_a_task_ten_times_as_long_as_usual_that_has_been_stuck_longer() {
+    let mut bench = Bench::new();
+    bench.open_claiming(1, 2, 1000).open_claiming(2, 2, 1000);
+    // The others keep the slots busy for a minute.
+    with_one_stuck(&mut bench, &[1, 2], 61, 30);
+    assert_eq!(bench.leases.counts().speculated, 1);
+}
+
+#[test]
+fn a_copy_on_a_slow_machine_moves_to_a_fast_one() {
+    let mut bench = Bench::new();
+    bench.open_claiming(1, 1, 1000);
+    (0..6).for_each(|number| _ = bench.ready(&format!("{number}.o")));
+    bench.work_off(&[1], |_, _| Some(Span::from_s(60)));
+    bench.ready("stuck.o");
+    let (stuck, _) = bench.one();
+    bench.receive(1, FromWorker::Started(stuck)).pass_beside(Span::from_s(600), &[1]);
+    let (copy, _) = bench.open_claiming(2, 1, 200).pass_beside(Span::from_s(30), &[1, 2]).one();
+    bench.receive(2, FromWorker::Started(copy)).open_claiming(3, 1, 1000);
+    assert_eq!(bench.pass_beside(Span::from_s(30), &[1, 2, 3]).claimants(), [stream(3)]);
+    assert_eq!([stuck, copy].map(|it| bench.leases.has_lease(it)), [true, false]);
+}
+
+#[test]
 fn the_only_worker_repeats_its_own_stuck_run() {
     let mut bench = Bench::new();
     bench.send(Input::Members(1)).open_claiming(1, 2, 1000);

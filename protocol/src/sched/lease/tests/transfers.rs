@@ -145,6 +145,34 @@ fn an_idle_slot_of_this_machine_takes_over_a_lease_that_waits_for_inputs() {
     assert!(matches!(granted[..], [(ClaimantId::Own, _, moved)] if moved == name), "{granted:?}");
 }
 
+#[test]
+fn a_lease_that_was_taken_over_does_not_return_to_the_faster_worker_that_kept_it_waiting() {
+    let mut bench = Bench::new();
+    bench.leases.set_speed(1000);
+    bench.open_claiming(1, 1, 3000).send(Input::OwnSlots(1)).ready("a.o");
+    assert_eq!(bench.pass(Span::from_s(3)).claimants(), [stream(1), ClaimantId::Own]);
+}
+
+#[test]
+fn slow_outputs_get_a_copy_on_another_worker_unless_those_of_several_are_slow() {
+    for (slow, copies) in [(1, 1), (2, 0)] {
+        let mut bench = Bench::new();
+        bench.open_claiming(1, 1, 1000).open_claiming(2, 1, 1000);
+        (0..6).for_each(|number| _ = bench.ready(&format!("{number}.o")));
+        bench.work_off(&[1, 2], |_, _| Some(Span::from_s(1)));
+        (0..slow).for_each(|number| _ = bench.ready(&format!("large {number}.o")));
+        for (worker, (_, lease, name)) in (1..).zip(bench.granted_leases()) {
+            bench.receive(worker, FromWorker::Started(lease)).answer(
+                worker,
+                lease,
+                Ok(reduced(name)),
+            );
+        }
+        bench.open_claiming(3, 2, 1000).pass_beside(Span::from_s(5), &[1, 2, 3]);
+        assert_eq!(bench.leases.counts().speculated, copies);
+    }
+}
+
 /// Runs equal thunks with two own slots and a worker whose leases spend `transfer` on the line.
 /// Returns the makespan.
 fn makespan(thunks: u64, run_time: Span, transfer: Option<Span>) -> Span {
