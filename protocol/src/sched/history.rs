@@ -187,6 +187,9 @@ impl Speed {
         let surprise = work.belief.mean - self.0.mean - observed;
         let doubt = if work.is_exact { 1.0 } else { KIND_DOUBT };
         let total = doubt * work.belief.variance + self.0.variance + noise_of(observed);
+        // Kinds have long tails: a first run far beyond the others is a long step rather than a slow machine.
+        let total =
+            if work.is_exact { total } else { total.max((surprise / CONTRADICTION).powi(2)) };
         Self(self.0.updated(surprise, total).widened(SPEED_DRIFT))
     }
 }
@@ -316,7 +319,7 @@ impl History {
     pub fn speed(&self, machine: Option<PeerId>) -> Speed {
         let observed = self.observed(machine);
         let Some(Speed(claim)) = self.claims.get(&machine) else { return observed };
-        let claim = claim.widened(self.claims_error.max(0.0));
+        let claim = claim.widened(self.claims_error);
         let (surprise, total) =
             (observed.0.mean - claim.mean, claim.variance + observed.0.variance);
         let is_credible = surprise.abs() <= CONTRADICTION * libm::sqrtf(total);
@@ -391,7 +394,8 @@ impl History {
             }
         };
         if let Some(Speed(claim)) = self.claims.get(&machine) {
-            let error = (learnt.0.mean - claim.mean).powi(2) - learnt.0.variance - claim.variance;
+            let chance = CONTRADICTION.powi(2) * (learnt.0.variance + claim.variance);
+            let error = ((learnt.0.mean - claim.mean).powi(2) - chance).max(0.0);
             self.claims_error += (error - self.claims_error) / KIND_WINDOW as f32;
         }
         self.machines.insert(machine, learnt.0, self.runs);

@@ -14,7 +14,7 @@ use mesh_protocol::time::Span;
 use super::event_loop::{MeshEvent, MeshSim};
 use super::member::{SimMember, host_of, peer};
 use super::node_limits::leasable_memory;
-use super::sessions::TaskKind;
+use super::tasks::TaskKind;
 use super::world::MeshWorld;
 use crate::kernel::{EventId, SimTime};
 use crate::limits::PROGRAMS_MAX;

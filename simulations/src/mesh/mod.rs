@@ -50,7 +50,7 @@ mod world;
 use mesh_protocol::sched::policy_name::PolicyNames;
 
 pub use self::offers::{ClaimProtocol, GOSSIP_DEGREE};
-pub(crate) use self::sessions::TaskKind;
+pub(crate) use self::tasks::TaskKind;
 
 use crate::policy::external::Invocation;
 use crate::simulation::{FullOutcome, Outcome, RunError, Setup};

@@ -16,17 +16,10 @@ use mesh_protocol::sched::offload::{
 use mesh_protocol::time::Time;
 
 use super::event_loop::{MeshEvent, sim_time};
+use super::tasks::TaskKind;
 use super::world::MeshWorld;
 use crate::platform::HostId;
 use crate::workload::{JobId, TaskId};
-
-/// Kind of all tasks of a scenario.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum TaskKind {
-    #[default]
-    Thunks,
-    Commands,
-}
 
 /// Request of a session to its host.
 pub(super) enum Step {

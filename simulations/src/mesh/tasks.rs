@@ -15,7 +15,6 @@ use mesh_protocol::thunk::{
 };
 use mesh_protocol::time::Span;
 
-use super::sessions::TaskKind;
 use crate::simulation::Setup;
 use crate::workload::{Graph, JobId, ObjectId, ObjectOrigin, TaskId};
 
@@ -24,6 +23,14 @@ pub(super) const PLATFORM: Platform = Platform::X86_64Linux;
 
 /// Unit of the memory of thunks and members.
 pub(super) const MIB: u64 = 1 << 20;
+
+/// Kind of all tasks of a scenario.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) enum TaskKind {
+    #[default]
+    Thunks,
+    Commands,
+}
 
 /// Converts tasks into thunks and tracks which tasks are ready.
 pub(super) struct TaskTable<'a> {

@@ -21,10 +21,19 @@ fn a_crowd_of_new_volunteers_is_proven_a_few_at_a_time() {
     let [few, many] = [10, 200].map(|count| {
         let volunteers =
             format!("{{ name = 'home', count = {count}, cores = 2, role = 'volunteer' }}");
-        makespan_s(&format!("{{ name = 'user', cores = 4 }}, {volunteers}"), bag, 1)
+        makespan_s(&format!("{{ name = 'user', cores = 4 }}, {volunteers}"), bag, 8)
     });
     let alone = 300.0 * 60.0 / 4.0;
     assert!(many <= 1.1 * few && few < alone / 2.0, "{few} {many}");
+}
+
+#[test]
+fn leases_leave_far_machines_for_near_ones_whose_lines_are_measured() {
+    let near = "{ name = 'user', cores = 2 }, { name = 'near', count = 3, cores = 4, speed = 2 }";
+    let far = "{ name = 'far', count = 4, cores = 4, access = { bandwidth = '2 Mbit/s', latency = '20 ms' } }";
+    let bag = "workload = { kind = 'bag', tasks = 80, work = 1, input = '1 MB', output = '1 kB' }";
+    let [without, with] = [near, &format!("{near}, {far}")].map(|hosts| makespan_s(hosts, bag, 8));
+    assert!(with <= 1.2 * without, "{with} against {without}");
 }
 
 #[test]

@@ -73,9 +73,12 @@ fn a_team_builds_faster_than_one_machine() {
 
 #[test]
 fn an_office_comes_close_to_a_plan_that_knows_the_future() {
-    let [without, with] = ["history=0", "history=2"].map(|it| run("office", &[it]).makespan_s);
-    let planned = run("office", &["history=0", "fidelity=flow", "policy.name=heft"]).makespan_s;
-    assert!(without < 1.15 * planned && with < 1.05 * planned, "{with} {without} {planned}");
+    let plan = ["history=0", "fidelity=flow", "policy.name=heft"];
+    let [with, planned] = [&["history=2"][..], &plan].map(|it| run("office", it).makespan_s);
+    assert!(with < 1.05 * planned, "{with} {planned}");
+    // Without a history, chance decides where the longest compile starts, so that one seed shows nothing.
+    let (percent, _) = longer("office", &plan, &["history=0"], 4);
+    assert!(percent < 20.0, "{percent}");
 }
 
 #[test]

@@ -128,6 +128,8 @@ pub struct Claims {
     orphans: Orphans,
     /// Cores of the running jobs, including orphans.
     running_cores: u32,
+    /// Number of the slots that are kept for the jobs which this member leads for others.
+    led: u32,
     /// Time until which requesters have been charged for their running jobs.
     charged_at: Time,
     next_stream: u64,
@@ -157,6 +159,7 @@ impl Claims {
             jobs: BTreeMap::new(),
             orphans: Orphans::default(),
             running_cores: 0,
+            led: 0,
             charged_at: Time::ZERO,
             next_stream: 0,
             next_order: 0,
@@ -204,6 +207,17 @@ impl Claims {
     pub fn serving(&self) -> impl Iterator<Item = (PeerId, usize, u32)> {
         let streams = self.streams.values();
         streams.map(|stream| (stream.peer, stream.leases.len(), stream.running_cores))
+    }
+
+    /// Sets the slots of the led jobs, from the next input on.
+    pub(super) fn set_led(&mut self, slots: u32) {
+        self.led = slots;
+    }
+
+    /// Returns the number of cores for which the next job waits.
+    pub(super) fn next_cores(&self) -> Option<u32> {
+        let (.., thunk) = turns::Turns::of(self).next_queued()?;
+        Some(u32::from(thunk.spec().limits.cpus).min(self.slots))
     }
 
     pub(super) fn capabilities_mut(&mut self) -> &mut Capabilities {

@@ -56,15 +56,27 @@ pub(super) struct Turns<'a> {
     jobs: &'a BTreeMap<JobKey, JobState>,
     slots: u32,
     running_cores: u32,
+    led: u32,
     is_draining: bool,
 }
 
 impl<'a> Turns<'a> {
     pub(super) fn of(claims: &'a Claims) -> Self {
         let Claims { me, holds, offer_table, weights, streams, jobs, .. } = claims;
-        let (slots, running_cores, is_draining) =
-            (claims.slots, claims.running_cores, claims.drain.is_some());
-        Self { me, holds, offer_table, weights, streams, jobs, slots, running_cores, is_draining }
+        let Claims { slots, running_cores, led, .. } = *claims;
+        let is_draining = claims.drain.is_some();
+        Self {
+            me,
+            holds,
+            offer_table,
+            weights,
+            streams,
+            jobs,
+            slots,
+            running_cores,
+            led,
+            is_draining,
+        }
     }
 
     fn weight(&self, requester: PeerId) -> u32 {
@@ -102,7 +114,7 @@ impl<'a> Turns<'a> {
         }
         let active = self.streams.values().filter(|other| other.is_active() && other.peer != peer);
         let (own, others) = (self.weight(peer), active.map(|other| self.weight(other.peer)));
-        slots.saturating_mul(own).div_ceil(own + others.sum::<u32>()).max(1)
+        slots.saturating_mul(own).div_ceil(own + others.sum::<u32>() + self.led.min(1)).max(1)
     }
 
     /// Returns the service that a requester will have had after another turn.
@@ -170,7 +182,7 @@ impl<'a> Turns<'a> {
 
     /// Returns true if slots would be idle with all leases running.
     pub(super) fn has_idle_slot(&self) -> bool {
-        (self.jobs.len() as u64) < u64::from(self.slots)
+        (self.jobs.len() as u64) < u64::from(self.slots.saturating_sub(self.led))
     }
 }
 

@@ -17,7 +17,7 @@ impl Claims {
         while let Some((job, name, thunk)) = Turns::of(self).next_queued() {
             // A thunk that wants more cores than there are gets all of them, alone.
             let cores = u32::from(thunk.spec().limits.cpus).min(self.slots);
-            if cores == 0 || self.running_cores + cores > self.slots {
+            if cores == 0 || self.running_cores + self.led + cores > self.slots {
                 return;
             }
             self.begin_turn(now, job.stream);
@@ -87,7 +87,7 @@ impl Claims {
         let prefetch = if slots == 0 || self.free < self.slots { 0 } else { slots / 4 + 1 };
         // A requester without a core waits for the end of another's job. With a slot less, it prefers idle workers, and
         // moves the lease to one. Only a trusted member gets leases without a slot.
-        let is_full = self.running_cores >= self.slots.min(self.free);
+        let is_full = self.running_cores + self.led >= self.slots.min(self.free);
         let must_wait = is_full && stream.is_some_and(|it| it.resumes && it.running_cores == 0);
         let waiting = slots.min(must_wait.into());
         Window { slots: slots - waiting, prefetch: prefetch + waiting }

@@ -78,7 +78,7 @@ impl<'a> Lateness<'a> {
         RunProgress { ran, run_times, speed_permille }
     }
 
-    /// Returns the number of leases on other machines that have been in the same phase for about as long.
+    /// Returns the number of leases elsewhere that have been in the same phase for about as long.
     fn witnesses(&mut self, lease: &ActiveLease, (phase, since): (Phase, Time)) -> u64 {
         let (table, now) = (&self.s.table, self.s.now);
         if self.starts.is_empty() {
@@ -97,7 +97,9 @@ impl<'a> Lateness<'a> {
         }
         let is_old = |start: &Time| now - *start >= (now - since) / 2;
         let count = |of| self.starts.get(&(phase, of)).map_or(0, |it| it.partition_point(is_old));
-        (count(None) - count(Some(lease.claimant))) as u64
+        // Runs on one machine may hang for one reason. If there is no other worker, a copy would hang too.
+        let own = if table.claimants.workers() > 1 { count(Some(lease.claimant)) } else { 1 };
+        count(None).saturating_sub(own) as u64
     }
 
     /// Returns the urgency of a copy if a lease is late, and a time for which that does not change; zero if unknown.

@@ -28,6 +28,11 @@ impl Line {
         self.round_trip.is_some()
     }
 
+    /// Returns true if a transfer has shown that it is not slow.
+    pub(super) fn is_fast(&self) -> bool {
+        self.up_per_kib.or(self.down_per_kib).is_some() && !self.is_slow()
+    }
+
     pub(super) fn is_slow(&self) -> bool {
         let is_narrow = self.up_per_kib.max(self.down_per_kib).is_some_and(|it| it >= SLOW_PER_KIB);
         self.is_relayed

@@ -580,6 +580,8 @@ impl Leases {
         while ballots::resume_deferred(s) {
             s.refresh();
         }
+        // The search for deferred results also changes the allowances of volunteers.
+        s.refresh();
         s.check_standings();
         let round = Round::run(s, &mut *self.placement, self.is_directed);
         s.refresh();

@@ -150,6 +150,10 @@ impl Leases {
         self.schedule.table.guest_cores()
     }
 
+    pub(crate) fn has_guests(&self) -> bool {
+        !self.schedule.table.own.guests().is_empty()
+    }
+
     /// Returns those of these values that only workers have, by their holders.
     pub fn absent_among(
         &self,

@@ -3,8 +3,7 @@
 //! The session that has had the least work goes first, as in start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM
 //! 1996). A session that has had no thunk ready gains only a bounded head start, as [on a worker](crate::sched::claim).
 //!
-//! Equal shares would let several batches all end late. A *batch*, whose queue is longer than the mesh is wide, therefore
-//! gets a smaller share while a shorter queue waits.
+//! Equal shares would let several batches all end late, so a batch gets a smaller share while a shorter one waits.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,6 +65,9 @@ struct Session {
     queues: Queues,
     /// Expected core time of its leases so far, on the scale of [`ReadyQueues::floor`].
     served: Span,
+    /// True if its queue has been much longer than the mesh is wide. Make and `xargs` queue only what can start soon,
+    /// so the length of a shorter queue does not show how much work is left.
+    is_batch: bool,
 }
 
 impl Session {
@@ -147,16 +149,18 @@ impl ReadyQueues {
 
     /// Adds the work of a lease to the service of its session. The number of `leases` stands for the size of the mesh.
     pub(super) fn charge(&mut self, session: Option<SessionId>, work: Span, leases: usize) {
-        let lengths = || self.sessions.values().map(|it| it.queues.len()).filter(|it| *it > 0);
-        let (waiting, shortest) = (lengths().count() as u64, lengths().min().unwrap_or(0));
+        let waiting = || self.sessions.values().filter(|it| it.is_waiting());
+        let shortest = waiting().filter(|it| it.is_batch).map(|it| it.queues.len()).min();
+        let waiting = waiting().count() as u64;
         let floor = self.floor;
         let session = self.sessions.entry(session).or_default();
         if !session.is_waiting() {
             session.served = session.served.max(floor);
         }
         let least = session.served - limits::HEAD_START.saturating_mul(leases as u64);
-        let is_batch = session.queues.len() > shortest.max(leases);
-        session.served += work.saturating_mul(if is_batch { BATCH_FACTOR } else { 1 });
+        session.is_batch |= session.queues.len() > limits::LEASE_CHOICE + 2 * leases;
+        let yields = session.is_batch && shortest.is_some_and(|it| it < session.queues.len());
+        session.served += work.saturating_mul(if yields { BATCH_FACTOR } else { 1 });
         // The floor rises with each lease, so that ever new sessions cannot keep an old one waiting.
         self.floor = (floor + work / (waiting + 1)).max(least);
         self.sessions.retain(|_, it| it.is_waiting() || it.served > self.floor);

@@ -308,14 +308,17 @@ impl<'a> Case<'a> {
         (!is_single && s.table.copies(task.run).all(runs)).then_some(Remedy::Move)
     }
 
-    /// Returns true if a worker has the large inputs that the holder waits for, and waits for none itself.
+    /// Returns true if the estimate of a worker's transfers rests on evidence: it has the shared inputs, waits for nothing
+    /// itself, and either its line is measured, or the holder waits for those inputs.
     fn is_warm(&self, to: &Claimant) -> bool {
-        let has_inputs =
-            |it: &Claimant| self.task.heavy.iter().all(|name| it.holds.has_received(name));
-        self.lease.pending.is_none()
-            && has_inputs(to)
-            && !has_inputs(self.holder)
-            && self.e.s.table.held_by(to).all(|it| it.started.is_some() || it.at == self.e.s.now)
+        let (s, heavy) = (self.e.s, &self.task.heavy);
+        let shared = || heavy.iter().filter(|name| s.shared_inputs.is_shared(name));
+        let has_inputs = |it: &Claimant| shared().all(|name| it.holds.has_received(name));
+        let is_settled =
+            |it: &ActiveLease| it.started.is_some() && it.pending.is_none() || it.at == s.now;
+        has_inputs(to)
+            && (to.line.is_fast() || !has_inputs(self.holder))
+            && s.table.held_by(to).all(is_settled)
     }
 
     /// Returns true if this machine would be done by now, and no runs have confirmed the speeds of both. Without a

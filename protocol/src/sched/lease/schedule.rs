@@ -273,7 +273,8 @@ impl Schedule {
     pub(super) fn check_standings(&self) {
         // A speed also changes with the runs of others. The next claim brings that up to date.
         let current = |it: &Claimant| Standing { speed: it.standing.speed, ..self.standing(it) };
-        let mut claimants = self.table.claimants.values();
-        debug_assert!(self.unchecked > 0 || claimants.all(|it| it.standing == current(it)));
+        if cfg!(debug_assertions) && self.unchecked == 0 {
+            self.table.claimants.values().for_each(|it| assert_eq!(it.standing, current(it)));
+        }
     }
 }

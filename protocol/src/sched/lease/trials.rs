@@ -17,8 +17,10 @@ pub(super) fn time(to: &Claimant, usual: Span, ran: Span) -> Span {
 }
 
 /// Like [`time`], if that run is late. Its task may then be much longer than usual, and longer than earlier trials.
+/// That guess costs little only for short steps.
 pub(super) fn time_if_late(task: &Task, to: &Claimant, usual: Span, ran: Span) -> Span {
-    time(to, ran.clamp(usual, usual.saturating_mul(DOUBT)).max(task.trial_time), ran)
+    let long = ran.min(usual.saturating_mul(DOUBT)).min(limits::HEALTHY_RUN_TIME);
+    time(to, usual.max(long).max(task.trial_time), ran)
 }
 
 /// Limits the time of a new lease.

@@ -61,5 +61,5 @@ pub(super) const STARVED_QUEUED: Span = Span::from_s(2);
 /// Number of new volunteers whose probation begins at once, and of their leases if nobody else works for a requester.
 pub(super) const NEWCOMERS: usize = 16;
 
-/// Factor by which the share of a batch is smaller than that of a session with a shorter queue.
+/// Factor by which the share of a batch is smaller than that of a shorter one.
 pub(super) const BATCH_FACTOR: u64 = 16;

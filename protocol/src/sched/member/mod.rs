@@ -23,6 +23,9 @@
 //! After any number of inputs, and before it waits, the driver calls [`Member::process_pending`].
 //! It assigns the slots that became free, and publishes one offer for all changes.
 
+mod led_jobs;
+
+use self::led_jobs::{LedJobs, Usage};
 use crate::limits;
 use crate::sched::claim::{self, Claims};
 use crate::sched::lease::{self, LeasePolicy, Leases};
@@ -113,8 +116,10 @@ pub struct Member {
     /// Slots that the two halves received last.
     own_slots: u32,
     claim_slots: u32,
-    /// Cores of others' work that the leases received last.
+    /// Cores of others' work that the leases received last, and those of led jobs that the claims received last.
     claimed: u32,
+    led: u32,
+    led_jobs: LedJobs,
     /// True if a core can run only one job at a time.
     has_exclusive_cores: bool,
 }
@@ -141,6 +146,8 @@ impl Member {
             own_slots: 0,
             claim_slots: 0,
             claimed: 0,
+            led: 0,
+            led_jobs: LedJobs::new(),
             has_exclusive_cores: false,
         }
     }
@@ -282,10 +289,9 @@ impl Member {
         requester.leases.handle(now, input, &mut inner);
         effects.extend(inner.into_iter().map(Effect::Lease));
         // Before the other half can start anything.
-        let slots = self.slots_of_claims();
-        if slots < self.claim_slots {
-            self.claim_slots = slots;
-            self.claim(now, claim::Input::Slots(slots), effects);
+        let (slots, led) = (self.slots_of_claims(), self.led_cores());
+        if slots < self.claim_slots || led > self.led {
+            self.update_claims(now, slots.min(self.claim_slots), led.max(self.led), effects);
         }
     }
 
@@ -299,8 +305,14 @@ impl Member {
         }
     }
 
+    fn update_claims(&mut self, now: Time, slots: u32, led: u32, effects: &mut Vec<Effect>) {
+        (self.claim_slots, self.led) = (slots, led);
+        self.claims.set_led(led);
+        self.claim(now, claim::Input::Slots(slots), effects);
+    }
+
     fn update_claimed(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        self.claimed = self.claims.running_cores();
+        self.claimed = self.kept_from_led_jobs();
         let input = match self.has_exclusive_cores {
             true => {
                 self.own_slots = self.slots_of_leases();
@@ -321,22 +333,25 @@ impl Member {
     /// Assigns all slots to the own work, and to others' work those that the own work does not use.
     fn balance(&mut self, now: Time, effects: &mut Vec<Effect>) {
         loop {
+            let (led, claimed) = (self.led_cores(), self.claims.running_cores());
+            let requesters =
+                self.claims.serving().filter(|(_, leases, _)| *leases > 0).count() as u32;
+            self.led_jobs.record(now, Usage { led, claimed, requesters, slots: self.claim_slots });
             let slots = self.slots_of_leases();
             if slots != self.own_slots && self.requester.is_some() {
                 self.own_slots = slots;
                 self.lease(now, lease::Input::OwnSlots(slots), effects);
                 continue;
             }
-            if self.claimed != self.claims.running_cores() {
+            if self.claimed != self.kept_from_led_jobs() {
                 self.update_claimed(now, effects);
                 continue;
             }
-            let slots = self.slots_of_claims();
-            if slots == self.claim_slots {
+            let (slots, led) = (self.slots_of_claims(), self.kept_from_claims());
+            if (slots, led) == (self.claim_slots, self.led) {
                 return;
             }
-            self.claim_slots = slots;
-            self.claim(now, claim::Input::Slots(slots), effects);
+            self.update_claims(now, slots, led, effects);
         }
     }
 
@@ -345,8 +360,32 @@ impl Member {
         self.core_limits.slots.saturating_sub(taken).min(self.core_limits.own)
     }
 
+    /// Returns the slots that the owner leaves. The claims share them with the led jobs.
     fn slots_of_claims(&self) -> u32 {
-        self.core_limits.slots.saturating_sub(self.busy().0).min(self.core_limits.guest)
+        let owners = self.busy().0 - self.led_cores();
+        self.core_limits.slots.saturating_sub(owners).min(self.core_limits.guest)
+    }
+
+    fn led_cores(&self) -> u32 {
+        self.leases().map_or(0, Leases::guest_cores)
+    }
+
+    fn leads_jobs(&self) -> bool {
+        self.leases().is_some_and(Leases::has_guests)
+    }
+
+    /// Returns the cores of the led jobs, and the next one that becomes free if it is their turn.
+    fn kept_from_claims(&self) -> u32 {
+        let is_full = self.led_cores() + self.claims.running_cores() >= self.slots_of_claims();
+        self.led_cores() + u32::from(is_full && self.leads_jobs() && self.led_jobs.have_turn())
+    }
+
+    /// Returns the cores of the claims, and those that their next job needs if it is their turn.
+    fn kept_from_led_jobs(&self) -> u32 {
+        let has_turn = self.leads_jobs() && !self.led_jobs.have_turn();
+        let next = has_turn.then(|| self.claims.next_cores()).flatten();
+        let not_lent = self.own_slots.saturating_sub(self.slots_of_claims());
+        self.claims.running_cores() + next.map_or(0, |cores| cores + not_lent)
     }
 
     /// Checks that no job started beyond its slots. Jobs that ran when the slots were reduced
@@ -354,7 +393,7 @@ impl Member {
     fn check_invariants(&self, (own, others): (u32, u32)) {
         let ((own_now, others_now), limits) = (self.busy(), self.core_limits);
         debug_assert!(
-            own_now - self.leases().map_or(0, Leases::guest_cores) <= own.max(limits.slots),
+            own_now - self.led_cores() <= own.max(limits.slots),
             "{own_now} cores are busy for the owner"
         );
         let free = limits.slots.saturating_sub(own.min(own_now)).min(limits.guest);

@@ -266,6 +266,49 @@ fn the_job_of_a_guest_waits_for_claimed_thunks() {
 }
 
 #[test]
+fn led_jobs_and_claims_share_the_slots_whoever_came_first() {
+    for (slots, is_led_first) in [1, 2, 5].into_iter().flat_map(|it| [(it, true), (it, false)]) {
+        let mut bench = Bench::new(CoreLimits::of(slots));
+        let mut shares = Vec::new();
+        for second in 0..400 {
+            // Like a requester, which answers each result with a lease.
+            let grant = |bench: &mut Bench| {
+                while let Some(stream) = bench.streams.first().copied()
+                    && bench.member.claims().load().0 <= slots as usize
+                {
+                    bench.leased(stream);
+                    let Some((job, _)) = bench.fetching.pop_first() else { break };
+                    bench.handle(Input::Claim(claim::Input::Fetched(job, Ok(thunk(0, 1).1))));
+                }
+            };
+            if is_led_first || second >= 100 {
+                (0..slots + 1).for_each(|_| bench.ready_for_guest());
+            }
+            if !is_led_first || second >= 100 {
+                bench.offered();
+                bench.pass(limits::CLAIM_SPREAD);
+                grant(&mut bench);
+            }
+            let (led, claimed) = bench.member.busy();
+            assert!(led + claimed <= slots && led + claimed > 0, "{slots}: {led} + {claimed}");
+            shares.push((led, claimed));
+            bench.pass(Span::from_s(1));
+            (0..led).for_each(|_| bench.end_own());
+            for _ in 0..claimed {
+                bench.end_job();
+                grant(&mut bench);
+            }
+        }
+        let is_second_served =
+            |(led, claimed): &(u32, u32)| *if is_led_first { claimed } else { led } > 0;
+        assert!(shares[100..103].iter().any(is_second_served), "{slots}: {:?}", &shares[100..]);
+        let (led, claimed) =
+            shares[200..].iter().fold((0, 0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+        assert!(led.abs_diff(claimed) <= 20 * slots, "{slots} {is_led_first}: {led}, {claimed}");
+    }
+}
+
+#[test]
 fn a_pure_worker_ignores_own_work() {
     let mut bench = Bench::new(CoreLimits::of(4));
     bench.member = Member::worker(&Settings::of(ME, 1));

@@ -161,6 +161,26 @@ fn a_copy_on_a_slow_machine_moves_to_a_fast_one() {
 }
 
 #[test]
+fn long_runs_after_a_few_short_ones_get_no_copies_and_blame_no_worker() {
+    for workers in [1, 3] {
+        let mut bench = Bench::new();
+        bench.send(Input::Members(workers as usize));
+        (1..=workers).for_each(|it| _ = bench.open_claiming(it, 24 / workers as u32, 1100));
+        (0..17).for_each(|number| _ = bench.ready(&format!("{number}.o")));
+        let short =
+            Vec::from_iter((0..5).map(|it| thunk(&format!("{it}.o"), "tree").encode().unwrap().0));
+        let numbers = Vec::from_iter(1..=workers);
+        bench.work_off(&numbers, |_, (_, name)| {
+            Some(Span::from_s(if short.contains(&name) { 1 } else { 60 }))
+        });
+        assert_eq!(bench.leases.counts().speculated, 0, "{workers} workers");
+        let speeds =
+            numbers.iter().map(|it| bench.leases.history().speed(Some(peer(*it))).permille());
+        assert!(speeds.clone().all(|it| it > 800), "{:?}", Vec::from_iter(speeds));
+    }
+}
+
+#[test]
 fn the_only_worker_repeats_its_own_stuck_run() {
     let mut bench = Bench::new();
     bench.send(Input::Members(1)).open_claiming(1, 2, 1000);

@@ -62,6 +62,18 @@ fn a_small_build_goes_before_the_rest_of_a_batch_with_every_policy() {
 }
 
 #[test]
+fn a_small_build_goes_before_a_series_that_queues_fewer_tasks() {
+    let mut pool = Pool::new(PlacementName::default(), 1, 1);
+    pool.submit(1, 2);
+    for _ in 0..30 {
+        pool.step();
+        pool.submit(1, 1);
+    }
+    pool.submit(2, 6);
+    assert_eq!(pool.steps(7)[1..], [2; 6]);
+}
+
+#[test]
 fn two_series_get_equal_shares_after_a_head_start() {
     let mut pool = Pool::new(PlacementName::default(), 2, 1);
     // A series submits its next command when one has ended.
