@@ -23,7 +23,7 @@ mod orphans;
 mod progress;
 #[cfg(test)]
 mod tests;
-mod turns;
+pub(super) mod turns;
 mod windows;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,8 +128,8 @@ pub struct Claims {
     orphans: Orphans,
     /// Cores of the running jobs, including orphans.
     running_cores: u32,
-    /// Number of the slots that are kept for the jobs which this member leads for others.
-    led: u32,
+    /// Number of the slots that are kept for the jobs which this member leads for others, from the next input on.
+    pub(super) led: u32,
     /// Time until which requesters have been charged for their running jobs.
     charged_at: Time,
     next_stream: u64,
@@ -207,17 +207,6 @@ impl Claims {
     pub fn serving(&self) -> impl Iterator<Item = (PeerId, usize, u32)> {
         let streams = self.streams.values();
         streams.map(|stream| (stream.peer, stream.leases.len(), stream.running_cores))
-    }
-
-    /// Sets the slots of the led jobs, from the next input on.
-    pub(super) fn set_led(&mut self, slots: u32) {
-        self.led = slots;
-    }
-
-    /// Returns the number of cores for which the next job waits.
-    pub(super) fn next_cores(&self) -> Option<u32> {
-        let (.., thunk) = turns::Turns::of(self).next_queued()?;
-        Some(u32::from(thunk.spec().limits.cpus).min(self.slots))
     }
 
     pub(super) fn capabilities_mut(&mut self) -> &mut Capabilities {

@@ -47,7 +47,7 @@ impl Vacancy {
 }
 
 /// The part of a worker's state from which follows whose turn it is.
-pub(super) struct Turns<'a> {
+pub(in crate::sched) struct Turns<'a> {
     me: &'a Capabilities,
     holds: &'a BTreeSet<ValueName>,
     offer_table: &'a OfferTable,
@@ -61,7 +61,7 @@ pub(super) struct Turns<'a> {
 }
 
 impl<'a> Turns<'a> {
-    pub(super) fn of(claims: &'a Claims) -> Self {
+    pub(in crate::sched) fn of(claims: &'a Claims) -> Self {
         let Claims { me, holds, offer_table, weights, streams, jobs, .. } = claims;
         let Claims { slots, running_cores, led, .. } = *claims;
         let is_draining = claims.drain.is_some();
@@ -178,6 +178,12 @@ impl<'a> Turns<'a> {
         let seat = most.and_then(|(_, stream)| self.seat_of(stream));
         let is_due = seat.is_some_and(|seat| seat.admits(self.outlook(least)));
         (is_due || count < limits::CLAIM_STREAMS || self.has_idle_slot()).then_some(*id)
+    }
+
+    /// Returns the number of cores for which the next job waits.
+    pub(in crate::sched) fn next_cores(&self) -> Option<u32> {
+        let (.., thunk) = self.next_queued()?;
+        Some(u32::from(thunk.spec().limits.cpus).min(self.slots))
     }
 
     /// Returns true if slots would be idle with all leases running.

@@ -27,6 +27,7 @@ mod led_jobs;
 
 use self::led_jobs::{LedJobs, Usage};
 use crate::limits;
+use crate::sched::claim::turns::Turns;
 use crate::sched::claim::{self, Claims};
 use crate::sched::lease::{self, LeasePolicy, Leases};
 use crate::sched::offer::{self, OfferDelays, Offerer};
@@ -116,9 +117,8 @@ pub struct Member {
     /// Slots that the two halves received last.
     own_slots: u32,
     claim_slots: u32,
-    /// Cores of others' work that the leases received last, and those of led jobs that the claims received last.
+    /// Cores of others' work that the leases received last.
     claimed: u32,
-    led: u32,
     led_jobs: LedJobs,
     /// True if a core can run only one job at a time.
     has_exclusive_cores: bool,
@@ -146,7 +146,6 @@ impl Member {
             own_slots: 0,
             claim_slots: 0,
             claimed: 0,
-            led: 0,
             led_jobs: LedJobs::new(),
             has_exclusive_cores: false,
         }
@@ -290,8 +289,8 @@ impl Member {
         effects.extend(inner.into_iter().map(Effect::Lease));
         // Before the other half can start anything.
         let (slots, led) = (self.slots_of_claims(), self.led_cores());
-        if slots < self.claim_slots || led > self.led {
-            self.update_claims(now, slots.min(self.claim_slots), led.max(self.led), effects);
+        if slots < self.claim_slots || led > self.claims.led {
+            self.update_claims(now, slots.min(self.claim_slots), led.max(self.claims.led), effects);
         }
     }
 
@@ -306,8 +305,7 @@ impl Member {
     }
 
     fn update_claims(&mut self, now: Time, slots: u32, led: u32, effects: &mut Vec<Effect>) {
-        (self.claim_slots, self.led) = (slots, led);
-        self.claims.set_led(led);
+        (self.claim_slots, self.claims.led) = (slots, led);
         self.claim(now, claim::Input::Slots(slots), effects);
     }
 
@@ -348,7 +346,7 @@ impl Member {
                 continue;
             }
             let (slots, led) = (self.slots_of_claims(), self.kept_from_claims());
-            if (slots, led) == (self.claim_slots, self.led) {
+            if (slots, led) == (self.claim_slots, self.claims.led) {
                 return;
             }
             self.update_claims(now, slots, led, effects);
@@ -383,7 +381,7 @@ impl Member {
     /// Returns the cores of the claims, and those that their next job needs if it is their turn.
     fn kept_from_led_jobs(&self) -> u32 {
         let has_turn = self.leads_jobs() && !self.led_jobs.have_turn();
-        let next = has_turn.then(|| self.claims.next_cores()).flatten();
+        let next = has_turn.then(|| Turns::of(&self.claims).next_cores()).flatten();
         let not_lent = self.own_slots.saturating_sub(self.slots_of_claims());
         self.claims.running_cores() + next.map_or(0, |cores| cores + not_lent)
     }

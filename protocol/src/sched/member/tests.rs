@@ -266,7 +266,7 @@ fn the_job_of_a_guest_waits_for_claimed_thunks() {
 }
 
 #[test]
-fn led_jobs_and_claims_share_the_slots_whoever_came_first() {
+fn led_jobs_and_claims_share_the_slots_in_either_order() {
     for (slots, is_led_first) in [1, 2, 5].into_iter().flat_map(|it| [(it, true), (it, false)]) {
         let mut bench = Bench::new(CoreLimits::of(slots));
         let mut shares = Vec::new();
