@@ -310,8 +310,9 @@ impl Records {
     /// Returns the state of the copies.
     pub(crate) fn copy_counts(&self) -> CopyCounts {
         let Some(copies) = self.shared.copies.get() else { return CopyCounts::default() };
-        let (counts, kept) = (*copies.counts.borrow(), copies.ledger.lock().steps());
+        let kept = copies.ledger.lock().steps();
         let news = copies.news.lock();
+        let counts = *copies.counts.borrow();
         let new = news.expected.values().flatten().count() + news.held.len();
         CopyCounts { kept, waiting: counts.waiting + new, ..counts }
     }

@@ -185,7 +185,12 @@ impl Sender {
     }
 
     fn take_held(&mut self) {
-        let held = std::mem::take(&mut self.copies.news.lock().held);
+        let held = {
+            let mut news = self.copies.news.lock();
+            // They must count as waiting while this step greets members.
+            self.copies.counts.send_modify(|it| it.waiting += news.held.len());
+            std::mem::take(&mut news.held)
+        };
         for (id, bytes, readers) in held {
             let shared = self.readers.get(&readers).cloned().unwrap_or_else(|| Arc::new(readers));
             self.readers.insert(Arc::clone(&shared));
