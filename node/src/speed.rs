@@ -10,7 +10,12 @@ const REFERENCE: Duration = Duration::from_micros(1000);
 /// Number of passes. The fastest counts: each is short, so that some run without an interruption even under load.
 const PASSES: usize = 12;
 
-const PAUSE_MIN: Duration = Duration::from_secs(5);
+/// Number of passes of each later measurement, and the number of measurements of which the best counts. A core that
+/// shares its hardware with others, as in a virtual machine, has half of its speed for seconds at a time.
+const LATER_PASSES: usize = 3;
+const MEASUREMENTS: usize = 8;
+
+const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(15 * 60);
 
 const TEXT_BYTES: usize = 64 * 1024;
@@ -20,10 +25,14 @@ const LEVEL: i32 = 7;
 ///
 /// It compresses text. Like a compiler, that branches much and reads memory at random.
 pub(crate) fn measure() -> Option<u32> {
+    best_of(PASSES)
+}
+
+fn best_of(passes: usize) -> Option<u32> {
     let (text, mut compressor) = (text(), zstd::bulk::Compressor::new(LEVEL).ok()?);
     let mut packed = Vec::with_capacity(2 * TEXT_BYTES);
     let mut best = Duration::MAX;
-    for _ in 0..PASSES {
+    for _ in 0..passes {
         let start = Instant::now();
         compressor.compress_to_buffer(&text, &mut packed).ok()?;
         best = best.min(start.elapsed());
@@ -33,14 +42,15 @@ pub(crate) fn measure() -> Option<u32> {
 
 /// Measures again and again, ever more rarely, because a node often starts while its machine is busy.
 /// It ends when `set_speed` returns false.
-pub(crate) async fn follow(mut previous: Option<u32>, set_speed: impl Fn(u32) -> bool) {
-    let mut pause = PAUSE_MIN;
+pub(crate) async fn follow(first: Option<u32>, set_speed: impl Fn(u32) -> bool) {
+    let (mut pause, mut recent) = (PAUSE_MIN, [first; MEASUREMENTS]);
     loop {
         tokio::time::sleep(pause).await;
         pause = PAUSE_MAX.min(2 * pause);
-        let latest = tokio::task::spawn_blocking(measure).await.ok().flatten();
+        recent.rotate_right(1);
+        recent[0] = tokio::task::spawn_blocking(|| best_of(LATER_PASSES)).await.ok().flatten();
         // Other work on the same core only ever lowers a result.
-        if !latest.max(std::mem::replace(&mut previous, latest)).is_some_and(&set_speed) {
+        if !recent.into_iter().flatten().max().is_some_and(&set_speed) {
             return;
         }
     }
@@ -65,11 +75,13 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_low_result_is_replaced_at_once_and_a_high_one_after_two_measurements() {
+    async fn a_low_result_is_replaced_at_once_and_a_high_one_after_several_measurements() {
         for (first, is_kept) in [(1, false), (u32::MAX, true)] {
-            let (sender, speeds) = mpsc::sync_channel(2);
+            let (sender, speeds) = mpsc::sync_channel(MEASUREMENTS);
             follow(Some(first), move |speed| sender.try_send(speed).is_ok()).await;
-            assert_eq!(Vec::from_iter(speeds.iter().map(|it| it == first)), [is_kept, false]);
+            let mut wanted = [is_kept; MEASUREMENTS];
+            wanted[MEASUREMENTS - 1] = false;
+            assert_eq!(Vec::from_iter(speeds.iter().map(|it| it == first)), wanted);
         }
     }
 }

@@ -94,15 +94,16 @@ impl<'a> Turns<'a> {
         self.offer_table.served(stream.peer) + self.cost(stream, BUSY_CORE)
     }
 
-    /// Returns the oldest queued job of the requester whose turn it is.
-    pub(super) fn next_queued(&self) -> Option<(JobKey, ThunkName, Arc<Thunk>)> {
+    /// Returns the oldest queued job of the requester whose turn it is, with its cores.
+    pub(super) fn next_queued(&self) -> Option<(JobKey, ThunkName, Arc<Thunk>, u32)> {
         let queued = self.jobs.iter().filter_map(|(job, state)| {
             let Stage::Queued { thunk, .. } = &state.stage else { return None };
             let stream = self.streams.get(&job.stream).filter(|it| !it.is_suspended)?;
             Some(((self.rank(stream), state.order), (*job, state.name, thunk)))
         });
         let (_, (job, name, thunk)) = queued.min_by_key(|(rank, _)| *rank)?;
-        Some((job, name, thunk.clone()))
+        // A thunk that wants more cores than there are gets all of them, alone.
+        Some((job, name, thunk.clone(), u32::from(thunk.spec().limits.cpus).min(self.slots)))
     }
 
     /// Returns the part of some slots that a requester gets among those with work.
@@ -182,8 +183,7 @@ impl<'a> Turns<'a> {
 
     /// Returns the number of cores for which the next job waits.
     pub(in crate::sched) fn next_cores(&self) -> Option<u32> {
-        let (.., thunk) = self.next_queued()?;
-        Some(u32::from(thunk.spec().limits.cpus).min(self.slots))
+        self.next_queued().map(|(.., cores)| cores)
     }
 
     /// Returns true if slots would be idle with all leases running.

@@ -14,9 +14,7 @@ use crate::wire::claim::{FromWorker, Open, Window, progress_mark};
 impl Claims {
     /// Starts fetched jobs while slots are free.
     pub(super) fn start_queued(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        while let Some((job, name, thunk)) = Turns::of(self).next_queued() {
-            // A thunk that wants more cores than there are gets all of them, alone.
-            let cores = u32::from(thunk.spec().limits.cpus).min(self.slots);
+        while let Some((job, name, thunk, cores)) = Turns::of(self).next_queued() {
             if cores == 0 || self.running_cores + self.led + cores > self.slots {
                 return;
             }

@@ -38,6 +38,11 @@ impl<'a> Lateness<'a> {
         runs
     }
 
+    /// Returns the number of tasks of this batch that have ended.
+    fn ended(&self) -> u64 {
+        self.s.record.batch_thunks.saturating_sub(self.s.table.tasks().len() as u64)
+    }
+
     /// Completes the overview.
     fn compare(&mut self) {
         let Schedule { table, record, .. } = self.s;
@@ -45,8 +50,7 @@ impl<'a> Lateness<'a> {
         let mut rates = Vec::from_iter(started.map(|it| self.progress(it).rate_permille()));
         // Finished thunks took their usual time. Beyond three times the number of running ones,
         // they do not change the first quartile.
-        let ended = record.batch_thunks.saturating_sub(table.tasks().len() as u64) as usize;
-        rates.extend(std::iter::repeat_n(1000, ended.min(3 * rates.len() + 1)));
+        rates.extend(std::iter::repeat_n(1000, (self.ended() as usize).min(3 * rates.len() + 1)));
         let copies =
             table.all_parties().filter(|(lease, task, _)| task.leases.get(1) == Some(&lease.id));
         let claimants = || table.claimants.values();
@@ -130,7 +134,8 @@ impl<'a> Lateness<'a> {
         // The first runs of a kind that end are its shortest. While most have not ended, a run that its machine reports
         // as healthy is late only after the timeout for hangs.
         let witnesses = self.witnesses(lease, (Phase::Run(task.kind), started));
-        let ended = progress.run_times.runs;
+        // Earlier batches count as a few runs only, because this one may have longer steps.
+        let ended = progress.run_times.runs.min(self.ended().max(limits::KIND_RUNS_MIN));
         let timeout =
             limits::HEALTHY_RUN_TIME.saturating_mul(if witnesses > 0 { WITNESS_FACTOR } else { 1 });
         (urgency.filter(|_| ended >= witnesses.max(1) || ran >= timeout), steady)

@@ -187,3 +187,19 @@ fn the_only_worker_repeats_its_own_stuck_run() {
     let ends = with_one_stuck(&mut bench, &[1], 7, 3);
     assert!(ends[6].1 - Time::ZERO < Span::from_s(6 * 3 + 3 + 1), "{ends:?}");
 }
+
+/// Copies of them would hold the slots that the next tasks need.
+#[test]
+fn many_equally_long_runs_are_not_stuck_although_earlier_builds_had_short_ones() {
+    let (mut bench, workers) = (Bench::new(), [1, 2, 3, 4, 5, 6]);
+    for worker in workers {
+        bench.open_claiming(worker, 4, 1000);
+    }
+    bench.pass(limits::CLAIM_SPREAD);
+    for (build, tasks, time) in [("short", 48, 2), ("long", 12, 8)] {
+        (0..tasks).for_each(|number| _ = bench.ready(&format!("{build}{number}.o")));
+        assert_eq!(bench.work_off(&workers, |_, _| Some(Span::from_s(time))).len(), tasks);
+        bench.pass(limits::BATCH_PAUSE);
+    }
+    assert_eq!(bench.leases.counts().speculated, 0);
+}
