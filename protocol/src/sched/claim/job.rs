@@ -82,6 +82,13 @@ impl Stream {
         }
     }
 
+    /// Takes back the leave, because the requester has work again. No new claim could open before the stream is closed.
+    pub(super) fn stay(&mut self, now: Time) {
+        if self.crowd == 0 && !self.is_suspended && self.leaving.take().is_some() {
+            self.dry_since = Some(now);
+        }
+    }
+
     /// Returns the time until which an idle worker stays without an offer. That grows with the crowd, all of which would
     /// answer the next offer.
     pub(super) fn stays_until(&self) -> Time {

@@ -219,7 +219,13 @@ impl Claims {
             Input::Slots(slots) => self.slots = slots.min(self.me.cores),
             Input::Holds(holds) => self.holds = holds,
             Input::Offer(peer, offer) => {
+                let has_work = |table: &OfferTable| table.offered_until(now, &self.me, peer) > now;
+                let had_work = has_work(&self.offer_table);
                 self.offer_table.insert(now, peer, self.orphans.resolve(offer, self.me.platform));
+                if !had_work && has_work(&self.offer_table) {
+                    let streams = self.streams.values_mut().filter(|it| it.peer == peer);
+                    streams.for_each(|stream| stream.stay(now));
+                }
             }
             Input::Received(stream, message) => self.on_received(now, stream, message, effects),
             Input::Closed(stream) => self.drop_stream(now, stream, effects),

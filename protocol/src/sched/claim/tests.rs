@@ -580,3 +580,16 @@ fn an_orphan_is_stopped_in_the_end() {
         assert_eq!((bench.claims.load().0, bench.claims.running_cores()), (0, 0));
     }
 }
+
+#[test]
+fn the_next_build_gets_the_slots_at_once_after_any_pause() {
+    for pause_ms in (250..8000).step_by(500) {
+        let mut bench = Bench::new(2);
+        bench.offer(1).pass(limits::CLAIM_SPREAD).receive(0, FromRequester::Dry);
+        bench.handle(Input::Offer(peer(1), Offer { number: 2, ..Offer::default() }));
+        bench.offers = 2;
+        bench.pass(Span::from_ms(pause_ms)).offer(1).pass(limits::CLAIM_SPREAD);
+        let windows = bench.claims.streams.values().map(|stream| stream.window.slots);
+        assert_eq!(Vec::from_iter(windows), [2], "after {pause_ms} ms");
+    }
+}
