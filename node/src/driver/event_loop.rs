@@ -11,7 +11,7 @@ use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::custody::{Custody, OutputPolicy};
 use mesh_protocol::sched::force::{DemandId, Effect, Failure, Force, Input, RunId, ThunkEvent};
-use mesh_protocol::sched::offload::{self, WorkId};
+use mesh_protocol::sched::offload::WorkId;
 use mesh_protocol::thunk::{Reduction, Thunk};
 use mesh_store::{Store, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -59,7 +59,7 @@ pub(super) struct DriverLoop {
 impl DriverLoop {
     pub(super) fn new(parts: DriverParts, board: Arc<Board>) -> Self {
         let node = parts.node.map(|session| NodeLink::new(session.client));
-        let engine = parts.engine.map(OwnRuns::new);
+        let engine = parts.engine.map(|engine| OwnRuns::new(engine, parts.store.clone()));
         let gate = Gate::new(engine.is_some().then(|| parts.store.clone()), parts.is_private);
         let mut new = Self {
             store: parts.store,
@@ -96,6 +96,10 @@ impl DriverLoop {
     fn on_report(&mut self, report: Report) {
         match report {
             Report::Ran(ran) => self.on_ran(ran),
+            Report::Found(name, outputs) => {
+                self.gate.on_outputs(name, &outputs);
+                self.apply(Input::ExternalResult(name, outputs));
+            }
             Report::Failed(run, failure) => self.end(run, Err(failure)),
             Report::Recalled(run, thunk) => self.fall_back(run, &thunk),
             Report::Node(FromNode::Message(message)) => self.on_message(message),
@@ -129,7 +133,8 @@ impl DriverLoop {
             LeasingEvent::Ended(run, end) => self.end(run, end),
             LeasingEvent::Learned(_, outputs, _) if self.has_lost_output(&outputs) => {}
             LeasingEvent::Learned(name, outputs, by) => {
-                if !self.commands.contains_key(&name) {
+                // The result of a run that has started is that of another build on this machine.
+                if !self.commands.contains_key(&name) && !self.executors.has_started(name) {
                     self.events.emit(&Event::Learned(name, by));
                 }
                 self.apply(Input::ExternalResult(name, outputs));
@@ -156,7 +161,7 @@ impl DriverLoop {
 
     fn set_slots(&mut self, slots: u32) {
         self.slots = slots;
-        self.executors.apply(offload::Input::Cores(slots));
+        self.executors.set_cores(slots);
         // The node chooses from all ready thunks.
         let has_node = self.executors.has_node();
         self.apply(Input::Slots(if has_node { limits::LEASE_POOL_CORES } else { slots }));

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use mesh_events::{Event, Events, LeaseUpdate};
+use mesh_protocol::graph::Outputs;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::sched::force::{Failure, RunId};
 use mesh_protocol::sched::level::Level;
@@ -13,7 +14,7 @@ use mesh_protocol::thunk::{Isolation, Thunk};
 use super::Load;
 use super::board::Board;
 use super::link::{FromNode, NodeLink};
-use super::own_runs::{OwnRuns, Ran};
+use super::own_runs::{FromEngine, OwnRuns, Ran};
 use crate::deadline::sleep_until;
 use crate::leasing::client::{LeasingEvent, LeasingRequest};
 
@@ -21,6 +22,8 @@ use crate::leasing::client::{LeasingEvent, LeasingRequest};
 pub(super) enum Report {
     /// A run on the own engine has ended.
     Ran(Ran),
+    /// Another build on this machine has made the outputs of a run that has not started.
+    Found(ThunkName, Outputs),
     /// A run has failed for good.
     Failed(RunId, Failure),
     /// A thunk has come back, and runs here after [`Executors::release`].
@@ -121,6 +124,17 @@ impl Executors {
         Some(self.runs.get(self.by_run.get(&run)?)?.name)
     }
 
+    /// Returns true if the node has reported the start of a thunk, and no failure since.
+    pub(super) fn has_started(&self, name: ThunkName) -> bool {
+        self.by_name.get(&name).and_then(|id| self.runs.get(id)).is_some_and(|it| it.has_started)
+    }
+
+    /// Sets the number of this machine's cores that thunks may use.
+    pub(super) fn set_cores(&mut self, cores: u32) {
+        self.engine.iter_mut().for_each(|engine| engine.allow(cores));
+        self.apply(Input::Cores(cores));
+    }
+
     /// Forgets a run, and stops it if it has not ended.
     pub(super) fn settle(&mut self, run: RunId) {
         let Some(id) = self.by_run.remove(&run) else { return };
@@ -151,7 +165,7 @@ impl Executors {
         self.engine.is_some()
     }
 
-    pub(super) fn apply(&mut self, input: Input) {
+    fn apply(&mut self, input: Input) {
         self.board.apply(input);
         self.perform_all();
     }
@@ -165,7 +179,11 @@ impl Executors {
             }
             let Self { engine, node, board, .. } = self;
             tokio::select! {
-                Some(ran) = async { engine.as_mut()?.next().await } => return Report::Ran(ran),
+                Some(news) = async { engine.as_mut()?.next().await } => match news {
+                    FromEngine::Started(name, thunk) => self.events.emit(&Event::Started(name, thunk, None)),
+                    FromEngine::Found(name, outputs) => return Report::Found(name, outputs),
+                    FromEngine::Ran(ran) => return Report::Ran(ran),
+                },
                 Some(news) = async { Some(node.as_mut()?.next().await) } => self.on_news(news),
                 () = sleep_until(board.recall_deadline()) => self.board.apply(Input::Tick),
                 () = board.due.notified() => {}
@@ -195,10 +213,7 @@ impl Executors {
         let thunk = Arc::clone(&entry.thunk);
         match effect {
             Effect::Run(_) => match &mut self.engine {
-                Some(engine) => {
-                    self.events.emit(&Event::Started(name, Arc::clone(&thunk), None));
-                    engine.start(run, name, thunk);
-                }
+                Some(engine) => engine.add(run, name, thunk),
                 None => self.fail(run, Failure::of_machine("no node runs")),
             },
             Effect::Offer(_) => {

@@ -9,6 +9,7 @@ mod executors;
 mod gate;
 mod kept;
 mod link;
+mod neighbours;
 mod own_runs;
 mod released;
 mod restore;

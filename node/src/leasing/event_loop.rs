@@ -13,7 +13,7 @@ use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::lease::{Leases, SessionId};
 use mesh_protocol::sched::member::{self, CoreLimits, Effect, Member, Settings};
 use mesh_protocol::sched::sharing::Treatment;
-use mesh_protocol::sched::{claim, lease};
+use mesh_protocol::sched::{claim, lease, twins};
 use mesh_protocol::time::Time;
 use mesh_protocol::wire::claim::FromRequester;
 use mesh_sandbox::query::has_queries;
@@ -28,12 +28,14 @@ use super::oversight::{Overseer, Oversight, VolunteerEvent};
 use super::queries::Queries;
 use super::requester::Requester;
 use super::run_times::{RUN_TIMES_FILE, RunTimesFile};
+use super::runs::Request;
 use super::streams::ClaimStreams;
 use super::tasks::{TaskResult, Tasks};
 use super::worker::Worker;
 use super::{LeasingMessage, LeasingParts, LeasingStatus, Workstation};
 use crate::deadline::sleep_until;
 use crate::driver::Load;
+use crate::in_place::in_place;
 use crate::metrics::Durations;
 use crate::net::{NetworkEvent, Service, Topic};
 use crate::owner::credit::Credit;
@@ -448,9 +450,16 @@ impl LeasingLoop {
             self.claim(claim::Input::Closed(stream));
         }
         self.share_cores();
-        let mut effects = Vec::new();
-        let wanted = self.member.process_pending(self.now(), &mut effects);
-        self.carry_out(effects);
+        let wanted = loop {
+            let mut effects = Vec::new();
+            let wanted = self.member.process_pending(self.now(), &mut effects);
+            self.carry_out(effects);
+            let of_twins = self.requester.runs.twins.take_effects();
+            if of_twins.is_empty() {
+                break wanted;
+            }
+            of_twins.into_iter().for_each(|effect| perform_for_twin(self, effect));
+        };
         let has_guests = self.member.claims().load().1 > 0 || self.requester.runs.has_guests();
         self.has_guests.store(has_guests, Ordering::Relaxed);
         if let Some(leases) = self.member.leases() {
@@ -566,5 +575,25 @@ impl LeasingLoop {
                 .map(|(peer, score)| (*peer, *score))
                 .collect(),
         }
+    }
+}
+
+/// Takes a run out of the lease machine, or gives it the result of the run that it has followed. It runs itself if there
+/// is none.
+fn perform_for_twin(node: &mut LeasingLoop, effect: twins::Effect<Request>) {
+    match effect {
+        twins::Effect::Withdraw(run) => node.lease(lease::Input::Stop(run)),
+        twins::Effect::Resume(run, (client, name, thunk, level)) => {
+            let Ok(Some(known)) = in_place(|| node.executor.store.find_reduction(name)) else {
+                return node.lease_ready(
+                    client,
+                    lease::Input::Ready { run, name, thunk, level },
+                    None,
+                );
+            };
+            let learned = LeasingEvent::Learned(name, Arc::new(known.outputs.clone()), None);
+            node.requester.runs.send_event(client, learned);
+        }
+        _ => {}
     }
 }

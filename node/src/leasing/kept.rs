@@ -97,9 +97,17 @@ impl LeasingLoop {
         sign::peer_of(&recorded.executor).filter(|peer| self.is_connected(*peer))
     }
 
-    /// Passes a ready thunk to the lease machine.
+    /// Passes a ready thunk to the lease machine, unless another build's run of it has a lease.
     pub(super) fn lease_ready(&mut self, client: ClientId, ready: Input, known_at: Option<PeerId>) {
-        if let Input::Ready { run, name, thunk, .. } = &ready {
+        if let Input::Ready { run, name, thunk, level } = &ready {
+            let runs = &mut self.requester.runs;
+            // A command reads the files of its own driver, and a guest may be frozen for hours.
+            if !mesh_sandbox::query::has_queries(thunk)
+                && !runs.is_of_guest(*run)
+                && runs.twins.add(*name, *run, (client, *name, Arc::clone(thunk), *level))
+            {
+                return runs.repeat_start(*name);
+            }
             if let Some(mut audience) = self.overseer.audience(client).cloned() {
                 if audience.has_volunteers && mesh_sandbox::query::has_queries(thunk) {
                     // Such a job reads files of this machine on demand, and no second run would have its outputs.

@@ -327,7 +327,9 @@ impl LeasingLoop {
                 );
                 runs.record_attempt(thunk, &Err(reason));
             }
-            LeaseEvent::Leased(lease, ..) => {
+            LeaseEvent::Leased(lease, name, _) => {
+                let run = self.member.leases().and_then(|leases| leases.run_of(*lease));
+                run.into_iter().for_each(|run| runs.twins.on_leased(*name, run));
                 let waited = self.member.leases().and_then(|leases| leases.queue_time(*lease));
                 waited.into_iter().for_each(|it| self.durations.queue.record(it));
             }

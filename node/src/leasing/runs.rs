@@ -10,7 +10,9 @@ use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::custody::OutputPolicy;
 use mesh_protocol::sched::force::{Failure, RunId};
-use mesh_protocol::thunk::Reduction;
+use mesh_protocol::sched::level::Level;
+use mesh_protocol::sched::twins::Twins;
+use mesh_protocol::thunk::{Reduction, Thunk};
 use mesh_protocol::wire::claim::KeptOutputs;
 
 use super::client::{ClientId, LeaseUpdate, LeasingEvent};
@@ -30,7 +32,12 @@ pub(super) struct Runs {
     guests: BTreeMap<ClientId, PeerId>,
     /// Drivers that cannot repeat a thunk that fails.
     finals: BTreeSet<ClientId>,
+    /// The runs that can do the work of each other.
+    pub(super) twins: Twins<Request>,
 }
+
+/// A driver, and its thunk for the lease machine.
+pub(super) type Request = (ClientId, ThunkName, Arc<Thunk>, Level);
 
 /// Result that a worker had from an earlier run.
 pub(super) struct Remembered {
@@ -45,8 +52,8 @@ struct DriverRun {
     client: ClientId,
     run: RunId,
     name: ThunkName,
-    /// True if the driver received the start of an attempt, and not yet its end.
-    has_started: bool,
+    /// Machine of the attempt whose start the driver has received, but not yet its end.
+    started_at: Option<Option<PeerId>>,
 }
 
 impl Runs {
@@ -54,7 +61,7 @@ impl Runs {
     pub(super) fn add(&mut self, client: ClientId, run: RunId, name: ThunkName) -> RunId {
         let id = RunId(self.next);
         self.next += 1;
-        self.runs.insert(id, DriverRun { client, run, name, has_started: false });
+        self.runs.insert(id, DriverRun { client, run, name, started_at: None });
         self.by_client.insert((client, run), id);
         self.by_name.entry(name).or_default().insert(id);
         id
@@ -90,10 +97,18 @@ impl Runs {
     pub(super) fn record_start(&mut self, name: ThunkName, at: Option<PeerId>) {
         for id in self.by_name.get(&name).into_iter().flatten() {
             if let Some(driver_run) = self.runs.get_mut(id)
-                && !std::mem::replace(&mut driver_run.has_started, true)
+                && driver_run.started_at.replace(at).is_none()
             {
                 self.events.push((driver_run.client, LeasingEvent::Started(name, at)));
             }
+        }
+    }
+
+    /// Queues the start of the current attempt for the drivers that came later. They would otherwise take the thunk back.
+    pub(super) fn repeat_start(&mut self, name: ThunkName) {
+        let mut runs = self.by_name.get(&name).into_iter().flatten();
+        if let Some(at) = runs.find_map(|id| self.runs.get(id)?.started_at) {
+            self.record_start(name, at);
         }
     }
 
@@ -160,7 +175,7 @@ impl Runs {
     pub(super) fn record_attempt(&mut self, name: ThunkName, end: &Result<Outcome, String>) {
         for id in self.by_name.get(&name).into_iter().flatten() {
             if let Some(driver_run) = self.runs.get_mut(id)
-                && std::mem::take(&mut driver_run.has_started)
+                && driver_run.started_at.take().is_some()
             {
                 self.events.push((driver_run.client, LeasingEvent::Tried(name, end.clone())));
             }
@@ -238,6 +253,7 @@ impl Runs {
     fn remove(&mut self, id: RunId) -> Option<DriverRun> {
         let driver_run = self.runs.remove(&id)?;
         self.by_client.remove(&(driver_run.client, driver_run.run));
+        self.twins.remove(driver_run.name, id);
         if let Some(runs) = self.by_name.get_mut(&driver_run.name) {
             runs.remove(&id);
             if runs.is_empty() {

@@ -38,6 +38,7 @@ pub mod reputation;
 pub mod sharing;
 mod simulation;
 pub mod speculation;
+pub mod twins;
 
 #[doc(hidden)]
 pub use crate::released::sched::*;

@@ -23,3 +23,4 @@ mod surroundings;
 mod timestamps;
 mod toolchains;
 mod unmodelled_tools;
+mod worktrees;

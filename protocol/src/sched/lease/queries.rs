@@ -10,6 +10,7 @@ use crate::name::{ThunkName, ValueName};
 use crate::peer::{PeerId, StreamId};
 use crate::sched::audit::Volunteers;
 use crate::sched::burst::Backlog;
+use crate::sched::force::RunId;
 use crate::sched::history::History;
 use crate::sched::reputation::Reputations;
 use crate::thunk::Thunk;
@@ -110,6 +111,11 @@ impl Leases {
     /// Returns true if a lease is active, or its result is pending.
     pub fn has_lease(&self, lease: LeaseId) -> bool {
         self.schedule.table.lease(lease).is_some()
+    }
+
+    /// Returns the run of such a lease.
+    pub fn run_of(&self, lease: LeaseId) -> Option<RunId> {
+        self.schedule.table.lease(lease).map(|it| it.run)
     }
 
     /// Returns true if a volunteer has this lease.
