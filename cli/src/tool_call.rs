@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use mesh_frontend::{Frontends, Inode};
+use mesh_frontend::{Frontends, Inode, Tool};
 use mesh_protocol::name::Digest;
 use mesh_recorder::flows::mark_unwatched;
 use mesh_store::files;
@@ -31,9 +31,6 @@ const DISABLE: &str = "MESH_DISABLE";
 
 /// Variable that a GCC driver sets for the programs that it runs.
 const GCC_VARIABLE: &str = "COLLECT_GCC";
-
-/// The compiler that Cargo calls through the program in `RUSTC_WRAPPER`.
-const RUSTC: &str = "rustc";
 
 /// Directory of the services' sockets in the home.
 const DIRECTORY: &str = "calls";
@@ -170,7 +167,7 @@ fn permitted_service(tool: &OsStr) -> Option<(PathBuf, PathBuf)> {
 /// service if it does not run.
 fn service(tool: &OsStr) -> Result<(PathBuf, PathBuf), CliError> {
     let home = home::directory()?;
-    let start = match Path::new(tool).file_name() == Some(OsStr::new(RUSTC)) {
+    let start = match Tool::suggested_by(tool.as_ref()) == Some(Tool::Rustc) {
         // Cargo runs in the project, and rustc in the directory of each package.
         true => std::fs::read_link(format!("/proc/{}/cwd", std::os::unix::process::parent_id())),
         false => std::env::current_dir(),

@@ -134,8 +134,8 @@ pub enum LocalReason {
     /// The call has a thunk, but neither this machine nor another member would run it.
     #[error("this machine cannot isolate, and no member takes its steps")]
     NoIsolation,
-    /// rustc reads and writes its own cache.
-    #[error("incremental compilation (CARGO_INCREMENTAL=0 turns it off)")]
+    /// rustc reads and writes its own cache, because the user is editing the crate or one that it uses.
+    #[error("incremental compilation after your edit")]
     Incremental,
     /// A path is not UTF-8, is too long, or is not normalised.
     #[error("path {0:?} has `.`, `..` or `//`, is not UTF-8, or is too long")]

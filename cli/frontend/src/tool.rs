@@ -36,7 +36,7 @@ pub enum Tool {
     Nasm,
     /// The assembler Yasm.
     Yasm,
-    /// The Rust compiler. Cargo calls it through a launcher, not by its name.
+    /// The Rust compiler, or the driver of clippy, which contains it. Cargo calls them by their paths.
     Rustc,
     /// `clang-scan-deps`, which lists the C++ modules that a source provides and needs.
     ModuleScanner,
@@ -68,6 +68,7 @@ const NAMES: &[(&str, Tool)] = &[
     ("nasm", Tool::Nasm),
     ("yasm", Tool::Yasm),
     ("rustc", Tool::Rustc),
+    ("clippy-driver", Tool::Rustc),
 ];
 
 impl Tool {

@@ -2,6 +2,7 @@
 
 pub(crate) mod absolute_paths;
 mod ahead;
+mod cargo;
 mod ccache_and_distcc;
 mod checkpoints;
 mod concurrent_edits;

@@ -67,7 +67,7 @@ fn printed_by(project: &Project, name: &str) -> String {
 }
 
 /// Returns the reasons of the crates that were compiled locally, by their names.
-fn local_crates(report: &Report) -> BTreeMap<&str, &str> {
+pub(super) fn local_crates(report: &Report) -> BTreeMap<&str, &str> {
     let compiles =
         report.local.iter().filter(|it| it.argv.iter().any(|it| it == "--error-format=json"));
     let named = compiles.filter_map(|call| {

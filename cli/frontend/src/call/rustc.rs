@@ -15,6 +15,8 @@ pub(crate) struct Arguments {
     pub(crate) conditions: Vec<String>,
     /// True if no lint is reported, as in the crates that Cargo has downloaded.
     pub(crate) hides_lints: bool,
+    /// True for `-C incremental=`.
+    pub(crate) is_incremental: bool,
     emits: Vec<String>,
     /// Directory of the outputs.
     directory: String,
@@ -163,6 +165,20 @@ pub(crate) fn without_emits(words: &[String]) -> impl Iterator<Item = &String> {
     })
 }
 
+/// Removes `-C incremental=` from the arguments of a parsed call.
+pub(crate) fn remove_incremental(words: &mut Vec<String>) {
+    let length_at = |words: &[String]| {
+        let (option, joined) = split_option(&words[0])?;
+        let value = joined.or(words.get(1).map(String::as_str))?;
+        let is_it = ["-C", "--codegen"].contains(&option) && value.starts_with("incremental=");
+        is_it.then_some(if joined.is_some() { 1 } else { 2 })
+    };
+    while let Some(found) = (0..words.len()).find_map(|at| Some(at..at + length_at(&words[at..])?))
+    {
+        words.drain(found);
+    }
+}
+
 /// Splits an option from a value in the same argument. Returns `None` for a file.
 fn split_option(word: &str) -> Option<(&str, Option<&str>)> {
     if word.starts_with("--") {
@@ -221,7 +237,7 @@ impl Arguments {
             "linker" => self.linker = Some(value.to_owned()),
             "link-arg" => self.link_words.push(value.to_owned()),
             "link-args" => self.link_words.extend(value.split_whitespace().map(str::to_owned)),
-            "incremental" => return Err(LocalReason::Incremental.into()),
+            "incremental" => self.is_incremental = true,
             "target-cpu" => self.is_native = value == "native",
             "rpath" => self.has_run_path = true,
             "split-debuginfo" => self.split_debug = value.to_owned(),
@@ -355,13 +371,19 @@ mod tests {
     }
 
     #[test]
+    fn all_forms_of_incremental_are_removed() {
+        let line = "a.rs -C incremental=i -Cincremental=j -C lto --codegen=incremental=k -O";
+        let mut words = Vec::from_iter(line.split(' ').map(str::to_owned));
+        remove_incremental(&mut words);
+        assert_eq!(words, ["a.rs", "-C", "lto", "-O"]);
+    }
+
+    #[test]
     fn unmodelled_calls_are_local() {
         let common =
             "--crate-name x a.rs --error-format=json --out-dir t --crate-type lib --emit=link";
         assert!(parsed(common).is_ok());
         for more in [
-            "-C incremental=t/i",
-            "-Cincremental=t/i",
             "-C linker-plugin-lto=/x.so",
             "-g -C split-debuginfo=unpacked",
             "-C save-temps",

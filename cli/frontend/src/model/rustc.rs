@@ -1,24 +1,29 @@
-//! Model of rustc, as Cargo calls it.
+//! Model of rustc and of [clippy], as Cargo calls them.
 //!
 //! A crate loads the crates of its arguments, and those that they use. Its other inputs are the files
 //! and variables that rustc reads when it [expands](expansion) the crate on this machine. If a
 //! procedural macro then reaches for anything but a variable, the call runs locally: a sandbox has
 //! other times, listings and programs, and a macro may silently fall back on a default.
 
+mod clippy;
+mod editing;
 mod expansion;
 mod native;
 mod paths;
 mod sources;
 mod tokens;
+mod width;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use mesh_protocol::relocation::RUST_DEPENDENCIES;
 
+use self::clippy::Clippy;
 use self::expansion::{JOBSERVER, Reads};
+pub use self::width::width_argument;
 use super::gcc;
-use crate::call::rustc::{Arguments, Product, library_name, parse};
+use crate::call::rustc::{Arguments, Product, library_name, parse, remove_incremental};
 use crate::context::{Context, Draft};
 use crate::link::crates;
 use crate::overwrite::{OutputKind, OverwriteMode};
@@ -41,9 +46,6 @@ const OF_THE_COMPILER: &[&str] = &[
 
 /// Variable with the time of the build. Only linkers read it.
 const BUILD_TIME: &str = "SOURCE_DATE_EPOCH";
-
-/// Option with which Cargo passes on the width of its terminal.
-const WIDTH: &str = "--diagnostic-width=";
 
 /// Variables that have another value in the sandbox, or none, besides those of the [`JOBSERVER`].
 const WITHHELD: &[&str] = &["LD_LIBRARY_PATH", "LD_PRELOAD", "PATH", "RUSTC_WRAPPER", "TMPDIR"];
@@ -68,9 +70,8 @@ const DEBUG: &str = "dwp";
 const STANDARD: &[&str] = &["-lgcc_s", "-lutil", "-lrt", "-lpthread", "-lm", "-ldl", "-lc"];
 
 pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResult<PlannedThunk> {
-    let arguments = parse(&words)?;
-    // Such a crate hardly ever has a message, and is then the same step in every terminal.
-    let omitted_width = arguments.hides_lints.then(|| remove_width(&mut words)).flatten();
+    let clippy = Clippy::of(&context, &mut words)?;
+    let arguments = parse(&[&words[..], clippy.as_ref().map_or(&[], |it| &it.options)].concat())?;
     if let Some(name) = KEEP_HERE.iter().find(|name| context.variable(name).is_some()) {
         return Err(LocalReason::Environment((*name).to_owned()).into());
     }
@@ -78,7 +79,16 @@ pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResu
     if real.file_name().is_some_and(|name| name == "rustup") {
         return Err(LocalReason::Toolchain("rustup selects the compiler".to_owned()).into());
     }
-    context.variable(PACKAGE).ok_or(LocalReason::Unclear("not a call by Cargo"))?;
+    let package = context.variable(PACKAGE).ok_or(LocalReason::Unclear("not a call by Cargo"))?;
+    // Cargo hides the lints of the crates that it has downloaded.
+    let is_edited =
+        !arguments.hides_lints && editing::is_edited(&context, &arguments, package.as_ref());
+    if is_edited && arguments.is_incremental {
+        return Err(LocalReason::Incremental.into());
+    }
+    remove_incremental(&mut words);
+    let omitted_width = if is_edited { None } else { width::remove(&mut words) };
+    clippy.iter().try_for_each(|it| it.check_lints(&context, &words, &arguments.source))?;
     context.move_installations();
     native::spell_out(&context, &arguments, &mut words)?;
     let links = arguments.links();
@@ -89,8 +99,11 @@ pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResu
         arguments.bundles(),
     )?;
     sysroot::add(&mut context, arguments.target.as_deref(), links)?;
-    let reads = sources::add(&mut context, &words, &arguments)?;
-    let environment = environment(&context, &reads, links)?;
+    let configuration = clippy.as_ref().map(|_| Clippy::add_files(&mut context)).transpose()?;
+    let mut reads = sources::add(&mut context, &words, &arguments, clippy.is_some())?;
+    // No output but the dependency file names it.
+    reads.files.retain(|path| configuration.as_ref().is_none_or(|it| !it.contains(path)));
+    let mut environment = environment(&context, &reads, links)?;
     native_libraries(&mut context, &arguments)?;
     if links {
         link(&mut context, &arguments)?;
@@ -105,10 +118,12 @@ pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResu
         loads_mapped,
     };
     let maps = unit.settle(&mut context);
+    environment.extend(clippy.iter().flat_map(|_| Clippy::variables(&context)));
     let mut all = vec![context.program.to_string_lossy().into_owned()];
     all.extend(words);
     all.extend(maps);
-    let description = format!("rustc {}", arguments.crate_name);
+    let tool = if clippy.is_some() { "clippy" } else { "rustc" };
+    let description = format!("{tool} {}", arguments.crate_name);
     let mut planned = context.finish(Draft {
         arguments: all,
         environment,
@@ -123,19 +138,6 @@ pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResu
         .outputs
         .sort_by_key(|output| order.iter().position(|tag| output.tag.as_str().starts_with(tag)));
     Ok(planned)
-}
-
-/// Removes the width of the terminal from the arguments, and returns it.
-fn remove_width(words: &mut Vec<String>) -> Option<u16> {
-    let at = words.iter().position(|word| word.starts_with(WIDTH))?;
-    let width = words[at][WIDTH.len()..].parse().ok()?;
-    words.remove(at);
-    Some(width)
-}
-
-/// Returns the argument with which rustc fits its messages into a terminal, if these messages depend on it.
-pub fn width_argument(width: u16, messages: &[u8]) -> Option<String> {
-    memchr::memmem::find(messages, br#""spans":[{"#).map(|_| format!("{WIDTH}{width}"))
 }
 
 fn outputs(context: &mut Context<'_>, arguments: &Arguments) -> PlanResult<()> {

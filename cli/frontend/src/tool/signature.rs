@@ -34,7 +34,7 @@ pub(super) fn of(tool: Tool) -> &'static [&'static str] {
         Tool::Nasm => &["NASMENV"],
         Tool::Yasm => &["Libyasm"],
         Tool::ModuleScanner => &["clang-scan-deps"],
-        Tool::Rustc => &[],
+        Tool::Rustc => &["librustc_driver"],
     }
 }
 

@@ -31,6 +31,7 @@ mod team;
 mod traces;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ffi::OsString;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{Seek, Write};
 use std::ops::ControlFlow;
@@ -132,29 +133,42 @@ pub async fn execute(
     stage: &mut Stage,
     printer: TestPrinter<'_>,
 ) -> Result<u8, TestError> {
+    build_and_execute(store, options, &[], places, stage, printer).await
+}
+
+/// Like [`execute`]. The command that builds the tests follows the words of `builder`, if there are any.
+pub async fn build_and_execute(
+    store: &Store,
+    options: &TestOptions,
+    builder: &[OsString],
+    places: SessionOptions,
+    stage: &mut Stage,
+    printer: TestPrinter<'_>,
+) -> Result<u8, TestError> {
     let selection = kind::Selection::of(options)?;
     let left_out = selection.left_out(options);
-    let suites = kind::suites(&selection, options, &places)?.into_iter().map(|mut suite| {
-        places.rule.prepare(&mut suite.listing.environment);
-        suite.listing.note_named_variables(&places.rule);
-        let withheld = WithheldVariables::of(&places.rule, &suite.listing.environment);
-        let record = Record::of(store, &places.home, &suite.listing)?;
-        let (shards, attempts) = Default::default();
-        Ok(SuiteRun {
-            suite,
-            record,
-            is_unlisted: false,
-            merges: false,
-            shards,
-            limit: None,
-            piece: None,
-            attempts,
-            withheld,
-            unwatched: BTreeSet::new(),
-            reused: BTreeSet::new(),
-            warnings: Warnings::default(),
-        })
-    });
+    let suites =
+        kind::suites(&selection, options, builder, &places)?.into_iter().map(|mut suite| {
+            places.rule.prepare(&mut suite.listing.environment);
+            suite.listing.note_named_variables(&places.rule);
+            let withheld = WithheldVariables::of(&places.rule, &suite.listing.environment);
+            let record = Record::of(store, &places.home, &suite.listing)?;
+            let (shards, attempts) = Default::default();
+            Ok(SuiteRun {
+                suite,
+                record,
+                is_unlisted: false,
+                merges: false,
+                shards,
+                limit: None,
+                piece: None,
+                attempts,
+                withheld,
+                unwatched: BTreeSet::new(),
+                reused: BTreeSet::new(),
+                warnings: Warnings::default(),
+            })
+        });
     let suites = suites.collect::<Result<Vec<_>, BuildError>>()?;
     let outlines = suites.iter().find_map(|run| run.suite.outlines()).unwrap_or_default();
     let jobs = places.policy.jobs;

@@ -12,8 +12,8 @@ use std::fmt::Display;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use mesh_frontend::Call;
 use mesh_frontend::own_paths::NEUTRAL_ROOT;
+use mesh_frontend::{Call, Inode};
 use mesh_protocol::name::{OutputRef, ThunkName, ValueName};
 use mesh_protocol::thunk::{InputMode, OutputObject, Source, Thunk};
 use mesh_protocol::tree::TreeEntry;
@@ -71,6 +71,14 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
         return explain_step(store, &history, (file, origin), json);
     }
     if made.is_none()
+        && let Some((output, origin)) = other_name(&history, file)
+    {
+        if !json {
+            print_line(format_args!("It is another name of {}.", output.display()))?;
+        }
+        return explain_step(store, &history, (output, origin), json);
+    }
+    if made.is_none()
         && is_source(file)
         && let Some((history, output)) = sources::output_of(store, &history, file)?
     {
@@ -80,6 +88,13 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
         return explain_step(store, &history, (&output, &history.outputs[&output]), json);
     }
     explain_local(&history, file, made.as_ref(), json)
+}
+
+/// Returns the output of which a file is a hard link, as the programs of Cargo are.
+fn other_name<'h>(history: &'h History, file: &Path) -> Option<(&'h Path, &'h Origin)> {
+    let inode = file.metadata().ok().filter(|it| it.nlink() > 1).map(|it| Inode::of(&it))?;
+    let mut outputs = history.outputs.iter().map(|(path, origin)| (path.as_path(), origin));
+    outputs.find(|(path, _)| Inode::at(path) == Some(inode))
 }
 
 /// Explains the last step that has written a file.

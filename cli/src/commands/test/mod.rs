@@ -3,12 +3,13 @@
 mod junit;
 mod report;
 
+use std::ffi::OsString;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use mesh_events::Event;
-use mesh_runner::Stage;
 use mesh_runner::test::{self, TestError, TestOptions};
+use mesh_runner::{Reach, Stage};
 use mesh_store::Store;
 
 use self::report::Report;
@@ -54,15 +55,22 @@ fn run_suites(
     let (mut environment, mut ran_elsewhere) = (std::env::vars_os().collect(), false);
     places.rule.prepare(&mut environment);
     let secrets = super::pool::listed(places.rule.remove_secrets(&mut environment, &[]));
-    let ended =
-        runtime::start()?.block_on(test::execute(store, &options, places, stage, &mut |event| {
+    let builder = builder(args, places.policy.reach == Reach::Here);
+    let ended = runtime::start()?.block_on(test::build_and_execute(
+        store,
+        &options,
+        &builder,
+        places,
+        stage,
+        &mut |event| {
             if let Event::TestConcluded(result) = &event {
                 have_passed &= result.verdict == test::Verdict::Passed;
                 ran_elsewhere |= result.worker.is_some();
             }
             printed = report.render(event);
             if printed.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-        }));
+        },
+    ));
     let summary = account.close(Some(store), &directory);
     if report.is_closed && !args.quiet {
         report.print_end(&summary);
@@ -85,6 +93,16 @@ fn run_suites(
         }
         Err(TestError::Abandoned) => printed.map(|()| BROKEN_PIPE),
     }
+}
+
+/// Returns the words that make a command a build under mesh, within the limits of the tests.
+fn builder(args: &TestArgs, is_local: bool) -> Vec<OsString> {
+    let Ok(own) = std::env::current_exe() else { return Vec::new() };
+    // `--remote-only` is about the tests.
+    let slots = args.pool.work.slots().filter(|it| *it > 0).map(|it| format!("--slots={it}"));
+    let options = ["build", "--quiet", "--eager"].into_iter().chain(is_local.then_some("--local"));
+    let words = options.chain(slots.as_deref()).chain(["--"]).map(OsString::from);
+    [own.into()].into_iter().chain(words).collect()
 }
 
 fn options_of(args: &TestArgs) -> TestOptions {

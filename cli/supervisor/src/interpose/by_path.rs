@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use mesh_frontend::{Inode, Tool};
 use mesh_watch::Pid;
+use mesh_watch::process::ancestors::program_of;
 
 use super::binding::{SYSTEM, below, is_program, real_path};
 use super::interposer;
@@ -25,6 +26,12 @@ pub(crate) struct ToolFiles(BTreeMap<(Option<OsString>, Inode, i64, i64), bool>)
 impl ToolFiles {
     /// Returns the real path of the tool that a process is about to execute at `path`, if its call is a step of the build.
     pub(crate) fn started_at(&mut self, path: &Path, caller: Pid) -> Option<PathBuf> {
+        if Tool::suggested_by(path) == Some(Tool::Rustc) {
+            // The model knows only the calls of Cargo. One that gets a launcher starts rustc through the interposer.
+            let file =
+                real_path(path).filter(|_| program_of(caller).is_some_and(|it| it == "cargo"))?;
+            return (is_seen_by(caller, &file) && self.is_tool(path, &file)).then_some(file);
+        }
         let file = real_program(path).filter(|file| is_seen_by(caller, file))?;
         (self.is_tool(path, &file) && !self.is_part_of_call(caller)).then_some(file)
     }
@@ -66,7 +73,7 @@ pub(super) fn real_program(path: &Path) -> Option<PathBuf> {
     ((has_name_of_tool(&file) || file.ends_with(LLD)) && is_program(&file)).then_some(file)
 }
 
-/// Cargo has [its own way](super::launcher) for rustc.
+/// Leaves out rustc, whose links are steps unless Cargo has called it.
 fn has_name_of_tool(file: &Path) -> bool {
     Tool::suggested_by(file).is_some_and(|tool| tool != Tool::Rustc)
 }

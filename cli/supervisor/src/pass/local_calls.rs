@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::sync::OnceLock;
 
 use mesh_events::{Event, Events, LocalCause};
-use mesh_frontend::{Call, LocalReason};
+use mesh_frontend::{Call, LocalReason, Tool};
 use mesh_watch::Pid;
 use mesh_watch::process::exits::Exits;
 
@@ -57,7 +57,7 @@ pub(super) fn cause_of(call: &Call, reason: &LocalReason, otherwise: LocalCause)
         LocalReason::SpecialOutput(path) if path == "/dev/null" => LocalCause::Probe,
         // Cargo and build scripts test rustc in this way, and makefiles the options of a compiler.
         LocalReason::StandardInput
-            if call.program.ends_with("rustc")
+            if Tool::suggested_by(&call.program) == Some(Tool::Rustc)
                 || call.arguments.iter().any(|it| it == "/dev/null") =>
         {
             LocalCause::Probe

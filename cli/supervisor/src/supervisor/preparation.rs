@@ -179,7 +179,7 @@ impl Build<'_> {
         process.envs(check.then_some((CCACHE_CHECK, "%compiler% -v")));
         let is_chosen = CCACHE_SWITCHES.iter().any(|name| std::env::var_os(name).is_some());
         process.envs((!is_chosen).then_some((CCACHE_SWITCHES[0], "1")));
-        // Other builds keep the environment of the user.
+        // Other builds keep the environment of the user. If they start Cargo, its calls are redirected.
         if run.command.words.iter().any(|word| word.to_string_lossy().contains(CARGO)) {
             let directory = std::env::current_dir().map_err(BuildError::io("."))?;
             let launcher = launcher::for_cargo(self.context.tools.interposer.path(), &directory);

@@ -88,7 +88,6 @@ fn links_with_its_own_lld() -> bool {
 /// Calls of Cargo wait for their tools in both modes, so that one is enough.
 #[test]
 fn packages_of_cargo() {
-    // mesh sees the calls of rustc only if the build command itself names Cargo.
     let trial =
         Trial::of(&[]).builds(&["cargo run -q --offline -j1", "cat target/debug/program.d"]);
     let trial = workspace().iter().fold(trial, |trial, (path, text)| trial.file(path, text));

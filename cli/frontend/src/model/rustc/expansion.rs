@@ -26,7 +26,7 @@ pub(super) const GUARD: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/macro_
 pub(super) const JOBSERVER: &[&str] = &["CARGO_MAKEFLAGS", "MAKEFLAGS", "MFLAGS"];
 
 /// Maximum size of a dependency file, in bytes.
-const LIST_BYTES_MAX: u64 = 16 << 20;
+pub(super) const LIST_BYTES_MAX: u64 = 16 << 20;
 
 /// Everything that the expansion of a crate reads, besides other crates.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -156,9 +156,10 @@ impl Crate<'_> {
 /// Returns true if this rustc is known to keep the place of generic code relative when another crate instantiates it.
 fn exports_relative_places(context: &Context<'_>) -> bool {
     let minor = || {
+        // To `-V`, clippy answers with its own version.
         let version =
-            context.prober().line(&ToolBinary::at(&context.program).ok()?, &["-V"]).ok()??;
-        version.split('.').nth(1)?.parse::<u32>().ok()
+            context.prober().ask(&ToolBinary::at(&context.program).ok()?, &["-vV"]).ok()?;
+        version.stdout.split('.').nth(1)?.parse::<u32>().ok()
     };
     minor() >= Some(95)
 }

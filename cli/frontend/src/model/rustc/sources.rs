@@ -31,17 +31,18 @@ const SOURCE_BYTES_MAX: u64 = 512 << 10;
 const CHANGING: LocalReason = LocalReason::Unclear("a source of the crate is being changed");
 
 /// Adds the files that a crate reads, and returns all its reads. The view has the crates and the
-/// sysroot, and nothing else.
+/// sysroot, and nothing else. A linter has options of its own, so that the tokens tell nothing.
 pub(super) fn add(
     context: &mut Context<'_>,
     words: &[String],
     arguments: &Arguments,
+    is_linter: bool,
 ) -> PlanResult<Reads> {
     let moved = (context.maps_paths(), context.view.root(), context.view.installations());
     let call = format!("{:?}", (&context.program, &context.call.working_directory, words, moved));
     let key = Digest::of(call.as_bytes());
     let base = base_of(context, call)?;
-    let look = || match read_tokens(context, arguments) {
+    let look = || match (!is_linter).then(|| read_tokens(context, arguments)).flatten() {
         Some(reads) => Ok(reads),
         None => context.caches.expansions.run(|| expansion::run(context, words)),
     };

@@ -41,6 +41,7 @@ pub(super) fn suites(
     directory: &Path,
     home: &Path,
     options: &TestOptions,
+    builder: &[OsString],
 ) -> Result<Vec<Suite>, TestError> {
     let home = std::path::absolute(home).map_err(BuildError::io(home))?;
     // Often, nothing in /tmp may be executed.
@@ -50,19 +51,24 @@ pub(super) fn suites(
         .and_then(|()| fs::set_permissions(&stand_in, Permissions::from_mode(0o700)))
         .map_err(BuildError::io(&stand_in))?;
     let real = ["RUSTDOC", "CARGO_BUILD_RUSTDOC"].into_iter().find_map(std::env::var_os);
-    let built = Command::new("cargo")
-        .args(["test", "--config", PRINT_ONLY])
-        .args(options.quiet.then_some("--quiet"))
-        .args(&options.cargo)
-        .env("RUSTDOC", &stand_in)
-        .env(REAL_RUSTDOC, real.unwrap_or_else(|| "rustdoc".into()))
-        .current_dir(directory)
-        .stderr(Stdio::inherit())
-        .output()
-        .map_err(BuildError::io("cargo"))?;
+    let real = real.unwrap_or_else(|| "rustdoc".into());
+    let run = |before: &[OsString], stderr: Stdio| {
+        let words = [before, &["cargo".into()]].concat();
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]).args(["test", "--config", PRINT_ONLY]);
+        command.args(options.quiet.then_some("--quiet")).args(&options.cargo);
+        command.env("RUSTDOC", &stand_in).env(REAL_RUSTDOC, &real);
+        command.current_dir(directory).stderr(stderr).output().map_err(BuildError::io("cargo"))
+    };
+    let mut built = run(builder, Stdio::inherit())?;
+    if built.status.success() && !builder.is_empty() {
+        // The records have the variables of the builder. This call finds nothing to build, and repeats the warnings.
+        built = run(&[], Stdio::piped())?;
+    }
     if !built.status.success() {
         let text = "Cargo cannot build the tests".to_owned();
-        return Err(TestError::Suite { code: FAILED, text, output: String::new() });
+        let output = String::from_utf8_lossy(&built.stderr).into_owned();
+        return Err(TestError::Suite { code: FAILED, text, output });
     }
     let words: Vec<&[u8]> = built.stdout.split(|byte| *byte == 0).collect();
     let records = words.split(|word| word.is_empty()).filter(|words| !words.is_empty());

@@ -325,6 +325,7 @@ impl TestOptions {
 pub(super) fn suites(
     selection: &Selection,
     options: &TestOptions,
+    builder: &[OsString],
     places: &SessionOptions,
 ) -> Result<Vec<Suite>, TestError> {
     let directory = &places.directory;
@@ -334,7 +335,7 @@ pub(super) fn suites(
         match kind {
             Named::Pytest => of_pytest.push(path.into()),
             Named::Libtest if path.is_dir() => {
-                suites.extend(cargo::suites(path, &places.home, options)?)
+                suites.extend(cargo::suites(path, &places.home, options, builder)?)
             }
             Named::Ctest => {
                 let listed = path.join(ctest::TEST_FILE);

@@ -1,0 +1,121 @@
+//! Cargo with its default settings: edits, other build tools above it, clippy and `mesh test`.
+
+use mesh_tests::{Built, MeshHome, Project, Report, With, binary, finished, skip};
+
+use super::rust_macros::local_crates;
+use crate::equivalence::trials::crates;
+
+const BUILD: &str = "cargo build -q --offline";
+
+const COMMIT: &str = "git add -A && git -c user.name=a -c user.email=a@localhost commit -qm change";
+
+/// Returns a checkout without own changes, in which `app` uses `middle`, and that uses `base`.
+fn checkout() -> Project {
+    let package = |name: &str, more: &str| {
+        format!(
+            "[package]\nname = \"{name}\"\nversion = \"1.0.0\"\nedition = \"2021\"\n[dependencies]\n{more}\n"
+        )
+    };
+    let mut project = Project::made([
+        ("Cargo.toml", &*package("app", "middle.path = \"middle\"\n[workspace]")),
+        ("src/main.rs", "fn main() { print!(\"{}\", middle::f()) }\n#[test]\nfn t() { main() }\n"),
+        ("middle/Cargo.toml", &package("middle", "base.path = \"../base\"")),
+        ("middle/src/lib.rs", "pub fn f() -> u8 { base::g(1, 0) + 10 }\n"),
+        ("base/Cargo.toml", &package("base", "")),
+        ("base/src/lib.rs", "pub fn g(a: u8, b: u8) -> u8 { return a + b; }\n"),
+        ("Makefile", &format!("all:\n\t{BUILD}\n")),
+        (".gitignore", "target\nCargo.lock\n"),
+        (".mesh.toml", "[build]\nmap-paths = \"debug\"\n"),
+    ]);
+    let variables = crates::variables().into_iter().filter(|it| it.0 != "CARGO_INCREMENTAL");
+    variables.for_each(|(name, value)| project.set(name, value));
+    project.mesh_option("--quiet");
+    project.ignore("target");
+    project.edit(&format!("git init -q && {COMMIT} && git update-ref refs/remotes/origin/main @"));
+    project
+}
+
+/// Returns the numbers of crates that ran as steps and that were reused, and the names of the others.
+fn counts(built: &Built) -> (u64, u64, String) {
+    let report = built.report();
+    (report.executed, report.reused, Vec::from_iter(local_crates(report).into_keys()).join(" "))
+}
+
+#[test]
+fn only_edited_crates_and_their_users_stay_incremental() {
+    if !skip::has_program("git") {
+        return;
+    }
+    let (project, mesh) = (checkout(), MeshHome::new());
+    let replace = |old, new| format!("sed -i 's/+ {old}/+ {new}/' middle/src/lib.rs");
+    for (change, wanted, printed) in [
+        ("true".to_owned(), (3, 0, ""), "11"),
+        (replace(10, 20), (0, 0, "app middle"), "21"),
+        (format!("{} && {COMMIT}", replace(20, 30)), (0, 0, "app middle"), "31"),
+        ("echo >> src/main.rs".to_owned(), (0, 0, "app"), "31"),
+        ("git reset -q --hard origin/main".to_owned(), (0, 2, ""), "11"),
+    ] {
+        project.edit(&change);
+        let (executed, reused, local) = counts(&project.build(With::Lazy(&mesh), BUILD).ok());
+        assert_eq!((executed, reused, &*local), wanted, "{change}");
+        let program = project.directory().join("target/debug/app");
+        assert_eq!(finished(project.command(program).output().unwrap()).ok(), printed);
+    }
+    let plain = project.build(With::Plain, "cargo build --offline").ok();
+    assert!(!plain.finished.stderr.contains("Compiling"), "{}", plain.finished.stderr);
+    let explained = mesh.ok(["explain".into(), project.directory().join("target/debug/app")]);
+    assert!(explained.contains("another name of"), "{explained}");
+}
+
+#[test]
+fn another_checkout_reuses_the_crates_below_make_and_for_mesh_test() {
+    if !skip::has_program("git") {
+        return;
+    }
+    let (first, second, mesh) = (checkout(), checkout(), MeshHome::new());
+    let run = |project: &Project, words: &[&str]| {
+        finished(project.command(binary()).envs(mesh.variables()).args(words).output().unwrap())
+    };
+    run(&first, &["test"]).ok();
+    let built = second.build(With::Lazy(&mesh), "cargo test -q --offline --no-run").ok();
+    assert_eq!(counts(&built), (0, 3, String::new()));
+    first.build(With::Lazy(&mesh), BUILD).ok();
+    second.edit("rm -r target");
+    run(&second, &["build", "--report", second.report_path().to_str().unwrap(), "--", "make"]).ok();
+    let report = Report::read(&second.report_path());
+    assert_eq!((report.executed, report.reused), (0, 3), "{}", report.reasons());
+}
+
+#[test]
+fn clippy_is_reused_while_its_configuration_and_options_stay() {
+    if !skip::has_program("git") || !skip::has_program("cargo-clippy") {
+        return;
+    }
+    let (projects, mesh) = ([checkout(), checkout()], MeshHome::new());
+    let threshold = |most| format!("echo 'too-many-arguments-threshold = {most}' >");
+    // Steps that run and that are reused, in each checkout.
+    let (shared, bound, local) = ([(1, 0), (0, 1)], [(1, 0); 2], [(0, 0); 2]);
+    for (change, options, lint, wanted) in [
+        (threshold(1) + "../clippy.toml", "", "(2/1)", bound),
+        (": > clippy.toml".to_owned(), "", "needless_return", shared),
+        (threshold(1) + "clippy.toml", "", "(2/1)", shared),
+        (threshold(0) + "base/.clippy.toml", "", "(2/0)", shared),
+        ("true".to_owned(), "-W clippy::must_use_candidate", "must_use", shared),
+        ("true".to_owned(), "-W clippy::cargo", "missing `package.description`", local),
+    ] {
+        let line = format!("cargo clippy -q --offline -j1 -p base -- {options}");
+        for (project, wanted) in projects.iter().zip(wanted) {
+            let lint_anew = |with| {
+                project.edit(&format!("{change} && rm -rf target"));
+                project.build(with, &line).ok()
+            };
+            let (plain, built) = (lint_anew(With::Plain), lint_anew(With::Lazy(&mesh)));
+            assert!(plain.finished.stderr.contains(lint), "{}", plain.finished.stderr);
+            assert_eq!(built.finished.stderr, plain.finished.stderr, "{change} {options}");
+            let (executed, reused, _) = counts(&built);
+            assert_eq!((executed, reused), wanted, "{change}; {line}");
+            let again = project.build(With::Plain, &line.replace(" -q", "")).ok();
+            assert!(!again.finished.stderr.contains("Checking"), "{}", again.finished.stderr);
+        }
+    }
+}
