@@ -133,8 +133,9 @@ impl DriverLoop {
             LeasingEvent::Ended(run, end) => self.end(run, end),
             LeasingEvent::Learned(_, outputs, _) if self.has_lost_output(&outputs) => {}
             LeasingEvent::Learned(name, outputs, by) => {
-                // The result of a run that has started is that of another build on this machine.
-                if !self.commands.contains_key(&name) && !self.executors.has_started(name) {
+                // The run was that of another build on this machine.
+                let is_of_twin = by.is_none() && self.executors.has_started(name);
+                if !self.commands.contains_key(&name) && !is_of_twin {
                     self.events.emit(&Event::Learned(name, by));
                 }
                 self.apply(Input::ExternalResult(name, outputs));

@@ -29,6 +29,8 @@ pub(super) struct Neighbours {
     /// Text of this build's marks.
     own: PathBuf,
     marks: BTreeSet<PathBuf>,
+    /// Marks for which this build waits, with their builds.
+    awaited: BTreeMap<PathBuf, PathBuf>,
     renewed: Instant,
     /// Number of runs that all builds share.
     cores: usize,
@@ -40,6 +42,7 @@ impl Neighbours {
             directory: store.join(DIRECTORY),
             own: format!("{:016x}", RandomState::new().hash_one(std::process::id())).into(),
             marks: BTreeSet::new(),
+            awaited: BTreeMap::new(),
             renewed: Instant::now(),
             cores: std::thread::available_parallelism().map_or(1, usize::from),
         }
@@ -67,11 +70,21 @@ impl Neighbours {
             }
             let is_taken = made.is_err_and(|it| it.kind() == ErrorKind::AlreadyExists);
             // A void mark that cannot be removed must not hold up the build.
-            !(is_taken && is_valid(&path)) && self.marks.insert(path)
+            !(is_taken && is_valid(&path) && self.waits_for(&path)) && self.marks.insert(path)
         })
     }
 
+    /// Returns true for the mark of the first build that has had a thunk. If that has failed, the others must not
+    /// repeat the failure one after another.
+    fn waits_for(&mut self, mark: &Path) -> bool {
+        let is_first = |build: PathBuf| {
+            *self.awaited.entry(mark.to_owned()).or_insert_with(|| build.clone()) == build
+        };
+        mark.read_link().is_ok_and(is_first)
+    }
+
     pub(super) fn unmark(&mut self, name: ThunkName) {
+        self.awaited.remove(&self.path_of(name));
         self.marks.take(&self.path_of(name)).iter().for_each(|path| self.remove_own(path));
     }
 
@@ -166,6 +179,17 @@ mod tests {
             assert_eq!(runs.iter().sum::<usize>(), cores, "seed {seed}: {runs:?}");
             assert!(runs.iter().all(|it| *it >= cores / builds), "seed {seed}: {runs:?}");
         }
+    }
+
+    #[test]
+    fn a_build_waits_for_only_one_run_of_a_thunk() {
+        let store = tempfile::tempdir().unwrap();
+        let mut builds = [(); 3].map(|()| Neighbours::of(store.path()));
+        let name = ThunkName(Digest::of(b"fails"));
+        let mark = |build: &mut Neighbours| build.mark_first([name].into_iter()).is_some();
+        assert_eq!(builds.each_mut().map(mark), [true, false, false]);
+        builds[0].unmark(name);
+        assert!(builds[1..].iter_mut().all(mark));
     }
 
     #[test]

@@ -10,7 +10,8 @@
 //!          follows ─ the leader is removed ─▶ Resume
 //! ```
 //!
-//! Non-goal: passing results on. A follower that resumes finds the result in the memo, or else is added again.
+//! Non-goal: passing results on. A follower that resumes finds the result in the memo, or else is added again. It
+//! then runs on its own: a step that fails would otherwise keep each build waiting for all those before it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +24,7 @@ use crate::name::ThunkName;
 pub enum Effect<T> {
     /// Take a run out of the queue, or stop it. It follows now.
     Withdraw(RunId),
-    /// A run no longer follows, and the machine has forgotten it.
+    /// A run no longer follows, and never will again.
     Resume(RunId, T),
 }
 
@@ -39,17 +40,21 @@ pub struct Twins<T> {
     groups: BTreeMap<ThunkName, BTreeMap<RunId, (Place, T)>>,
     /// Thunks that have got or lost a lease, and have other runs.
     changed: BTreeSet<ThunkName>,
+    resumed: BTreeSet<RunId>,
 }
 
 impl<T> Default for Twins<T> {
     fn default() -> Self {
-        Self { groups: BTreeMap::new(), changed: BTreeSet::new() }
+        Self { groups: BTreeMap::new(), changed: BTreeSet::new(), resumed: BTreeSet::new() }
     }
 }
 
 impl<T> Twins<T> {
     /// Adds a run. Returns true if it follows, and false if it has to be queued.
     pub fn add(&mut self, name: ThunkName, run: RunId, request: T) -> bool {
+        if self.resumed.contains(&run) {
+            return false;
+        }
         let group = self.groups.entry(name).or_default();
         let follows = group.values().any(|(place, _)| *place == Place::Leased);
         let place = if follows { Place::Following } else { Place::Queued };
@@ -69,6 +74,7 @@ impl<T> Twins<T> {
 
     /// Forgets a run that has ended, or that its build has stopped.
     pub fn remove(&mut self, name: ThunkName, run: RunId) {
+        self.resumed.remove(&run);
         let Some(group) = self.groups.get_mut(&name) else { return };
         let removed = group.remove(&run);
         if group.is_empty() {
@@ -93,7 +99,10 @@ impl<T> Twins<T> {
                 }
             } else {
                 let followers = group.extract_if(.., |_, (place, _)| *place == Place::Following);
-                effects.extend(followers.map(|(run, (_, request))| Effect::Resume(run, request)));
+                for (run, (_, request)) in followers {
+                    self.resumed.insert(run);
+                    effects.push(Effect::Resume(run, request));
+                }
             }
             self.groups.extend((!group.is_empty()).then_some((name, group)));
         }
@@ -134,9 +143,14 @@ mod tests {
                 }
                 for effect in twins.take_effects() {
                     match effect {
-                        Effect::Withdraw(run) => places.insert(run, Place::Following),
-                        Effect::Resume(run, ()) => places.insert(run, add(&mut twins, run)),
-                    };
+                        Effect::Withdraw(run) => _ = places.insert(run, Place::Following),
+                        Effect::Resume(run, ()) => {
+                            assert!(!twins.add(name(run), run, ()), "seed {seed}");
+                            twins.on_leased(name(run), run);
+                            twins.remove(name(run), run);
+                            places.remove(&run);
+                        }
+                    }
                 }
                 for thunk in (0..3).map(|it| name(RunId(it))) {
                     let of_thunk = places.iter().filter(|(run, _)| name(**run) == thunk);
@@ -146,7 +160,7 @@ mod tests {
                 }
             }
             places.keys().for_each(|run| twins.remove(name(*run), *run));
-            assert!(twins.groups.is_empty(), "seed {seed}");
+            assert!(twins.groups.is_empty() && twins.resumed.is_empty(), "seed {seed}");
         }
     }
 }
