@@ -1,4 +1,4 @@
-//! Model of rustc and of [clippy], as Cargo calls them.
+//! Model of rustc and of clippy, as Cargo calls them.
 //!
 //! A crate loads the crates of its arguments, and those that they use. Its other inputs are the files
 //! and variables that rustc reads when it [expands](expansion) the crate on this machine. If a
