@@ -1,4 +1,4 @@
-//! What `clippy-driver` reads in addition to rustc, which it contains (Clippy Documentation, "Configuring Clippy").
+//! Inputs of `clippy-driver` beyond those of rustc, which it contains (Clippy Documentation, "Configuring Clippy").
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
