@@ -121,6 +121,7 @@ class TravelFunction:
     def __init__(self, function: Any, options: Options, definitions: Sequence[Any] = (), modules: Iterable[str] = (), environments: Optional[Dict[Any, Any]] = None):
         """`environments` are those that earlier functions needed, if they may be used again."""
         self.function, self.options, self.definitions = function, options, list(definitions)
+        _packages.refresh()
         as_files: Set[str] = set()
         changes: List[Tuple[str, Any]] = []
         variables: Dict[int, Tuple[str, str]] = {}

@@ -29,6 +29,25 @@ def site_directories() -> Tuple[str, ...]:
     return tuple(dict.fromkeys(os.path.realpath(path) for path in paths))
 
 
+_searched: list[tuple[str, int]] = []
+
+
+def refresh() -> None:
+    """Forgets where modules are, if the search path or one of its directories has changed, as by `pip install`."""
+    now = [(path, _changed_at(path)) for path in map(os.path.abspath, map(str, sys.path))]
+    if now != _searched:
+        _searched[:] = now
+        site_directories.cache_clear()
+        is_local.cache_clear()
+
+
+def _changed_at(directory: str) -> int:
+    try:
+        return os.stat(directory).st_mtime_ns
+    except OSError:
+        return 0
+
+
 def find_spec(name: str) -> Optional[importlib.machinery.ModuleSpec]:
     """Finds a module without running it or the packages that it belongs to."""
     if name in sys.modules and (name == "__main__" or getattr(sys.modules[name], "__spec__", None)):
@@ -205,9 +224,14 @@ def _plain(name: str) -> str:
     return re.sub(r"[-_.]+", "-", name).lower()
 
 
-@functools.lru_cache(maxsize=None)
 def distributions() -> Dict[str, Distribution]:
-    """Returns the installed packages by name. Parses no metadata, which would take several milliseconds for each."""
+    """Returns the installed packages by name."""
+    return _distributions(tuple((path, _changed_at(path)) for path in site_directories()))
+
+
+@functools.lru_cache(maxsize=1)
+def _distributions(_state: object) -> Dict[str, Distribution]:
+    """Parses no metadata, which would take several milliseconds for each package."""
     found: Dict[str, Distribution] = {}
     for distribution in importlib.metadata.distributions():
         path: Any = getattr(distribution, "_path", None)
@@ -244,7 +268,8 @@ def packages(modules: Set[str]) -> Dict[str, Distribution]:
     wanted = {entry for entry in map(site_entry, modules) if entry}
     if not wanted:
         return {}
-    for name, distribution in distributions().items():
+    installed = distributions()
+    for name, distribution in installed.items():
         for entry in distribution.entries:
             owners.setdefault((distribution.directory, entry), []).append(name)
     found: Dict[str, Distribution] = {}
@@ -257,7 +282,7 @@ def packages(modules: Set[str]) -> Dict[str, Distribution]:
             found[entry] = Distribution(directory, (entry,))
     while open_names:
         name = open_names.pop()
-        if name in distributions() and name not in found:
-            found[name] = distributions()[name]
+        if name in installed and name not in found:
+            found[name] = installed[name]
             open_names += _requirements(found[name].metadata)
     return found

@@ -52,6 +52,20 @@ def test_each_member_imports_once(heavy, members, monkeypatch):
         assert len({it[0] for it in one_by_one(range(12))}) <= 4
 
 
+def test_a_package_travels_that_is_installed_between_two_calls(tmp_path, monkeypatch):
+    def answer(name):
+        return __import__(name).ANSWER
+
+    place = tmp_path / "site-packages"
+    place.mkdir()
+    assert list(mesh.map(abs, [-1])) == [1]
+    for number, name in enumerate(["early_package", "late_package"]):
+        (place / f"{name}.py").write_text(f"ANSWER = {number}\n")
+        monkeypatch.syspath_prepend(place)
+        assert list(mesh.map(answer, [name])) == [number]
+        assert not mesh._packages.is_local(name)
+
+
 READER = """
 import mesh, os
 print(*mesh.map(lambda name: (open(name).read(), os.uname().nodename == "mesh"), ["input", "closed"]))
