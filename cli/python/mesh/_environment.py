@@ -307,6 +307,8 @@ def prepare(modules: Set[str], local: Dict[str, LocalModule], programs: Sequence
     system = set(map(_without_detours, system))
     trees.update(_system(sorted(system)))
     variables = {
+        # Before glibc 2.37, the loader would search twelve more subdirectories in each directory. A sandbox has none.
+        "LD_HWCAP_MASK": "0",
         # A call has one core. Numerical libraries would start a thread for each core of the machine.
         "OMP_NUM_THREADS": "1",
         "PATH": ":".join(dict.fromkeys(os.path.dirname(program) for program in found)) or "/usr/bin",

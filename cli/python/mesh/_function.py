@@ -198,7 +198,7 @@ class TravelFunction:
             limits["memory_bytes"] = int(options.memory)
         if options.timeout:
             limits["timeout_ms"] = max(1, int(options.timeout * 1000))
-        command = [f"{_environment.PYTHON}/bin/python", *["-O"] * sys.flags.optimize, "-S", "-s", "-B", "-c", "from mesh._worker import main; main()"]
+        command = [f"{_environment.PYTHON}/bin/python", *["-O"] * sys.flags.optimize, "-S", "-s", "-B", "-c", _worker.START]
         own_variables = {"HOME": _effects.HOME, _lookups.LOG: "", _lookups.COMPLETE: " ".join(sorted(complete))}
         self.thunk = {
             "function": {

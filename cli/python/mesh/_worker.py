@@ -39,6 +39,9 @@ if TYPE_CHECKING:
 
     AnyFiles = TypeVar("AnyFiles", bound=_effects.OpenFiles)
 
+#: The program of a thunk. Each import would otherwise search the working directory, and the engine inspects each search.
+START = "import sys; del sys.path[0]; from mesh._worker import main; main()"
+
 FUNCTION, ITEMS, RESULT = f"{ROOT}/function", f"{_warm.RUN}/items", f"{ROOT}/out/result"
 SITE, FILES = f"{ROOT}/site", f"{ROOT}/files"
 
@@ -334,7 +337,7 @@ def main() -> None:
     os.mkdir(_effects.WORK)
     os.chdir(_effects.WORK)
     sites = sorted(os.listdir(SITE)) if os.path.isdir(SITE) else []
-    sys.path[:] = [MODULES, *sys.path[1:], *(f"{SITE}/{name}" for name in sites)]
+    sys.path[:] = [MODULES, *sys.path, *(f"{SITE}/{name}" for name in sites)]
     sys.meta_path.append(missing)
     if len(sites) > 1:
         _proc.provide()

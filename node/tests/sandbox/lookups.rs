@@ -9,6 +9,7 @@ pub(crate) const CASES: &[Case] = &[
 ];
 
 const SCRIPT: &str = r#"
+truncate -s 0 /proc/self/fd/$MESH_LOOKUPS
 mkdir /tmp/w; cd /tmp/w; mkdir made; echo > made/there
 test -e stat; test -r made/there; test -r access; cat open made/there; cd entered; ./started
 env -i "$(command -v cat)" /tmp/w/made/../without-variables
@@ -18,7 +19,7 @@ cat /proc/self/fd/$MESH_LOOKUPS > /tmp/log; cat /tmp/log >&3
 
 fn the_log_has_what_any_process_misses() {
     let world = World::new();
-    let programs = ["bash", "cat", "env", "ln", "mkdir", "mv", "rm"];
+    let programs = ["bash", "cat", "env", "ln", "mkdir", "mv", "rm", "truncate"];
     let mut spec = world.script("bash -c \"$SCRIPT\" 3> out; true", &programs);
     let variables = [("MESH_LOOKUPS", ""), ("SCRIPT", SCRIPT)];
     spec.function.environment.extend(variables.map(|(name, it)| (name.to_owned(), it.to_owned())));

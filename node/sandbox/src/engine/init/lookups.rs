@@ -40,6 +40,8 @@ pub(in crate::engine) struct LookupLog {
     processes: JobProcesses,
     /// The kernel numbers the calls of a filter in a row.
     next_id: Option<u64>,
+    /// True once the job has emptied the log. An interpreter makes hundreds of calls before.
+    has_begun: bool,
 }
 
 impl LookupLog {
@@ -48,13 +50,20 @@ impl LookupLog {
             let file = rustix::fs::memfd_create("lookups", MemfdFlags::CLOEXEC)?;
             // The job empties it from time to time.
             rustix::fs::fcntl_setfl(&file, OFlags::APPEND)?;
+            rustix::io::write(&file, &[UNKNOWN, 0])?;
             Ok::<_, Errno>(File::from(file))
         };
-        Ok(Self { file: create().step("create the log of lookups")?, processes, next_id: None })
+        let file = create().step("create the log of lookups")?;
+        Ok(Self { file, processes, next_id: None, has_begun: false })
     }
 
     /// Adds the lookups of a call. It has to get all calls of its listener, and fails with the reason to decline the job.
     pub(in crate::engine) fn record(&mut self, call: &Call) -> Result<(), String> {
+        self.has_begun =
+            self.has_begun || !rustix::fs::fstat(&self.file).is_ok_and(|it| it.st_size > 0);
+        if !self.has_begun {
+            return Ok(());
+        }
         let mut found = lookups::of(call, self.processes.as_fd());
         // A signal has interrupted a call before it arrived here. The job may take its `EINTR` for a missing file.
         if self.next_id.replace(call.id.wrapping_add(1)).is_some_and(|id| id != call.id) {
