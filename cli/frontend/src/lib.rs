@@ -33,10 +33,16 @@ mod plan;
 mod reason;
 mod released;
 mod scan;
+mod second_key;
 mod tool;
 mod toolchain;
 mod turns;
 mod view;
+
+use std::rc::Rc;
+
+use mesh_protocol::relocation::SecondKey;
+use mesh_protocol::thunk::Thunk;
 
 pub use command::{CommandError, CommandLine, ImageRoot, PlannedCommand, UndeclaredPath};
 pub use context::projects::{PROJECT_FILE, VERSION_CONTROL, other_project_at_or_below};
@@ -53,6 +59,7 @@ pub use plan::{
 use reason::FrontendError;
 pub use reason::LocalReason;
 pub use released::Preprocessing;
+pub use second_key::KeyParts;
 pub use tool::{Tool, first_by_name, is_executable, plain_path, tool_names_in, tools_in};
 pub use toolchain::closure::likely_libraries;
 pub use toolchain::elf::{libraries_of, loaded_length, loader_of, uses_origin};
@@ -85,25 +92,49 @@ impl Frontends {
 
     /// Plans a call: returns its thunk, or the reason why there is none.
     pub fn plan(&self, call: &Call, files: &dyn Files) -> Plan {
+        self.plan_keyed(call, files).0
+    }
+
+    /// Like [`Frontends::plan`], with what [`Frontends::second_key`] needs.
+    pub fn plan_keyed(&self, call: &Call, files: &dyn Files) -> (Plan, KeyParts) {
         self.plan_by(HeaderDiscovery::Alone, call, files)
+    }
+
+    /// Returns what the second key of a planned thunk leaves out, if it has one. Reads its sources and headers.
+    pub fn second_key(
+        &self,
+        thunk: &Thunk,
+        parts: &KeyParts,
+        files: &dyn Files,
+    ) -> Option<SecondKey> {
+        parts.key(thunk, &self.caches.essences, files)
     }
 
     /// Plans a failed compile again, with all files that the compiler itself lists with `-M`. If
     /// the thunk is the same as before, its sandbox had all files.
     pub fn plan_with_compiler(&self, call: &Call, files: &dyn Files) -> Plan {
-        self.plan_by(HeaderDiscovery::WithCompiler, call, files)
+        self.plan_by(HeaderDiscovery::WithCompiler, call, files).0
     }
 
-    fn plan_by(&self, scanning: HeaderDiscovery, call: &Call, files: &dyn Files) -> Plan {
+    fn plan_by(
+        &self,
+        scanning: HeaderDiscovery,
+        call: &Call,
+        files: &dyn Files,
+    ) -> (Plan, KeyParts) {
         let Some(tool) = Tool::at(&call.program) else {
-            return Plan::Local(LocalReason::Unclear("not a modelled tool"));
+            return (Plan::Local(LocalReason::Unclear("not a modelled tool")), KeyParts::default());
         };
-        let planned = Context::new(&self.settings, &self.caches, call, files)
-            .and_then(|context| model::plan(tool, context.with(scanning, self.mapping)));
+        let planned = Context::new(&self.settings, &self.caches, call, files).and_then(|context| {
+            let parts = Rc::clone(&context.key_parts);
+            Ok((model::plan(tool, context.with(scanning, self.mapping))?, parts.take()))
+        });
         match planned {
-            Ok(thunk) => Plan::Thunk(Box::new(thunk)),
-            Err(FrontendError::Local(reason)) => Plan::Local(reason),
-            Err(FrontendError::NeedsContent(paths)) => Plan::NeedsContent(paths),
+            Ok((thunk, parts)) => (Plan::Thunk(Box::new(thunk)), parts),
+            Err(FrontendError::Local(reason)) => (Plan::Local(reason), KeyParts::default()),
+            Err(FrontendError::NeedsContent(paths)) => {
+                (Plan::NeedsContent(paths), KeyParts::default())
+            }
         }
     }
 

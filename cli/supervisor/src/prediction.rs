@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use mesh_frontend::{Call, Frontends, PathMapping, Plan, PlannedThunk, Settings, StoreFiles};
-use mesh_node::driver::find_result;
+use mesh_node::driver::{find_result, has_result_by_key};
 use mesh_protocol::name::ThunkName;
 use mesh_recorder::{BuildError, ErrorKind};
 use mesh_store::Store;
@@ -55,7 +55,8 @@ pub fn predict_with(
     let settings = Settings { relocation: relocation.clone(), map_paths, ..Settings::default() };
     let frontends = Frontends::new(settings).with_mapping(mapping);
     let files = StoreFiles::new(store.clone()).with_mapped_root(map_paths.then_some(root));
-    let planned = match frontends.plan(call, &files) {
+    let (plan, parts) = frontends.plan_keyed(call, &files);
+    let planned = match plan {
         Plan::Thunk(planned) => *planned,
         Plan::Local(reason) => {
             let is_watched = known::is_known(&call.program) && known::is_steady(call, &reason);
@@ -74,7 +75,13 @@ pub fn predict_with(
     let known = find_result(store, variant.as_deref(), name, &planned.thunk)?;
     let path_bound = project::path_dependence(relocation.is_some(), &planned);
     let path_bound = path_bound.or_else(|| project::other_obstacle(&planned));
-    let relocated = variant.and_then(|it| it.thunk(&planned.thunk)?.encode().ok());
-    let shared_name = relocated.map_or(name, |(name, _)| name);
-    Ok(Ok(PredictedStep { name, planned, is_known: known.is_some(), shared_name, path_bound }))
+    let relocated = variant.and_then(|it| it.thunk(&planned.thunk));
+    let shared_name = relocated.as_ref().and_then(|it| it.encode().ok()).map_or(name, |it| it.0);
+    let is_found = |key| {
+        has_result_by_key(store, key, shared_name, relocated.as_ref().unwrap_or(&planned.thunk))
+    };
+    let is_known = known.is_some()
+        || !store.is_forgotten(name)?
+            && frontends.second_key(&planned.thunk, &parts, &files).is_some_and(is_found);
+    Ok(Ok(PredictedStep { name, planned, is_known, shared_name, path_bound }))
 }

@@ -262,7 +262,7 @@ fn to_node() -> [ToNode; 7] {
         | ToNode::Prefer(_)
         | ToNode::Backlog(_) => {}
         // Added since; see `additions`.
-        ToNode::Outputs(_) | ToNode::Bring(_) | ToNode::Share(_) => {}
+        ToNode::Outputs(_) | ToNode::Bring(_) | ToNode::Share(_) | ToNode::LookUpEither(..) => {}
     }
     let level = Level { thunks: 2, run_time: Span::from_us(3) };
     [

@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use mesh_protocol::codec;
+use serde::{Deserialize, Serialize};
 use tokio::net::UnixStream;
 
 use super::{AskError, PATIENCE, REPLY, REQUEST, Reply, Request};
@@ -11,6 +12,25 @@ use crate::frame;
 
 /// Beginning of the [`Reply::Failed`] with which released nodes answer a request of a later release.
 const UNKNOWN_REQUEST: &str = "malformed";
+
+/// A request for a session with messages that release 0.3.0 lacks. [`Request`] cannot grow, because other programs match
+/// on it. This begins with a number that is none of its variants, so that older nodes refuse it.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Extended(u32, Request);
+
+impl Extended {
+    const NUMBER: u32 = 240;
+
+    pub(super) fn new(request: Request) -> Self {
+        Self(Self::NUMBER, request)
+    }
+
+    /// Returns the request in an encoded one of this kind.
+    pub(super) fn request_in(bytes: &[u8]) -> Option<Request> {
+        let Self(number, request) = codec::decode(REQUEST, bytes).ok()?;
+        (number == Self::NUMBER).then_some(request)
+    }
+}
 
 /// Reason why a connection does not continue.
 #[derive(Debug)]
@@ -38,7 +58,7 @@ impl From<io::Error> for OpenError {
 /// Sends a request after which the connection continues. Returns `None` if no node is running.
 pub(super) async fn connect(
     home: &Path,
-    request: &Request,
+    request: &impl Serialize,
 ) -> Result<Option<UnixStream>, OpenError> {
     let mut stream = match UnixStream::connect(super::socket(home)).await {
         Ok(stream) => stream,
@@ -72,6 +92,10 @@ mod tests {
         let later = codec::encode(REQUEST, &200_u32).unwrap();
         let unknown = codec::decode::<Request>(REQUEST, &later).unwrap_err();
         assert!(matches!(failed(unknown.to_string()), Err(OpenError::UnknownRequest)));
+        let extended = codec::encode(REQUEST, &Extended::new(Request::Build)).unwrap();
+        let unknown = codec::decode::<Request>(REQUEST, &extended).unwrap_err();
+        assert!(matches!(failed(unknown.to_string()), Err(OpenError::UnknownRequest)));
+        assert_eq!(Extended::request_in(&extended), Some(Request::Build));
         assert!(matches!(failed("too many builds".to_owned()), Err(OpenError::Failed(_))));
     }
 }

@@ -474,7 +474,8 @@ async fn read_request(stream: &mut UnixStream) -> io::Result<Result<Request, Cod
     let length = bounded(length, REQUEST)?;
     let mut body = Vec::new();
     stream.take(length).read_to_end(&mut body).await?;
-    Ok(codec::decode(REQUEST, &body))
+    Ok(codec::decode(REQUEST, &body)
+        .or_else(|error| super::opening::Extended::request_in(&body).ok_or(error)))
 }
 
 async fn within<T>(patience: Span, act: impl Future<Output = io::Result<T>>) -> io::Result<T> {

@@ -35,7 +35,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, watch};
 
-use super::opening::{OpenError, connect};
+use super::opening::{Extended, OpenError, connect};
 use super::{AskError, Request, format};
 use crate::driver::Load;
 use crate::frame;
@@ -74,6 +74,8 @@ pub(super) enum ToNode {
     Bring(Vec<ValueName>),
     /// Only after [`Request::BuildSharing`].
     Share(ThunkName),
+    /// Only after an [extended](super::opening::Extended) request.
+    LookUpEither(ThunkName, ThunkName),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -109,8 +111,14 @@ impl BuildSession {
         let chosen = || Box::new(audience.clone());
         let is_choosy = audience.has_lists() || audience.has_volunteers;
         // The latest request first.
+        let sharing = Request::BuildSharing(chosen(), audience.builders.clone());
+        match connect(home, &Extended::new(sharing.clone())).await {
+            Ok(stream) => return Ok(stream.map(|stream| Self::over(stream, &sharing, true))),
+            Err(OpenError::UnknownRequest) => {}
+            Err(OpenError::Failed(error)) => return Err(error),
+        }
         let requests = [
-            Request::BuildSharing(chosen(), audience.builders.clone()),
+            sharing,
             if is_choosy { Request::BuildFor(chosen()) } else { Request::BuildKeeping },
             Request::Build,
         ];
@@ -126,7 +134,7 @@ impl BuildSession {
                 return Err(io::Error::other(format!("it is too old for {setting}")).into());
             }
             match connect(home, &request).await {
-                Ok(stream) => return Ok(stream.map(|stream| Self::over(stream, &request))),
+                Ok(stream) => return Ok(stream.map(|stream| Self::over(stream, &request, false))),
                 Err(OpenError::UnknownRequest) => {}
                 Err(OpenError::Failed(error)) => return Err(error),
             }
@@ -156,7 +164,7 @@ impl BuildSession {
         }
     }
 
-    fn over(stream: UnixStream, request: &Request) -> Self {
+    fn over(stream: UnixStream, request: &Request, knows_second_keys: bool) -> Self {
         let can_keep = *request != Request::Build;
         let can_share = matches!(request, Request::BuildSharing(..));
         let (read, write) = stream.into_split();
@@ -172,7 +180,7 @@ impl BuildSession {
         let _ = request_sender.try_send(LeasingRequest::Levels(Vec::new()));
         tokio::spawn(send_to_node(write, requests));
         let requests = LeasingSender::Remote(request_sender);
-        Self { client: Client { events, requests, load, can_keep, can_share } }
+        Self { client: Client { events, requests, load, can_keep, can_share, knows_second_keys } }
     }
 }
 
@@ -243,6 +251,7 @@ fn encode_for_node(request: LeasingRequest) -> Result<Vec<u8>, CodecError> {
         LeasingRequest::Slots(slots) => ToNode::Slots(slots),
         // Only keepers of jobs name a member, and their drivers are part of the node.
         LeasingRequest::LookUp(name, _) => ToNode::LookUp(name),
+        LeasingRequest::LookUpEither(name, key) => ToNode::LookUpEither(name, key),
         LeasingRequest::Prefer(peer) => ToNode::Prefer(peer),
         LeasingRequest::Backlog(backlog) => ToNode::Backlog(backlog),
         LeasingRequest::Outputs(policy) => ToNode::Outputs(policy),
@@ -295,6 +304,7 @@ async fn receive_from_build(
             ToNode::Stop(run) => LeasingRequest::Stop(RunId(run)),
             ToNode::Slots(slots) => LeasingRequest::Slots(slots),
             ToNode::LookUp(name) => LeasingRequest::LookUp(name, None),
+            ToNode::LookUpEither(name, key) => LeasingRequest::LookUpEither(name, key),
             ToNode::Prefer(peer) => LeasingRequest::Prefer(peer),
             ToNode::Backlog(backlog) => LeasingRequest::Backlog(backlog),
             ToNode::Outputs(policy) => LeasingRequest::Outputs(policy),

@@ -9,6 +9,7 @@ use mesh_protocol::graph::Outputs;
 use mesh_protocol::limits;
 use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::relocation::is_second_key;
 use mesh_protocol::sched::custody::{Custody, OutputPolicy};
 use mesh_protocol::sched::force::{DemandId, Effect, Failure, Force, Input, RunId, ThunkEvent};
 use mesh_protocol::sched::offload::WorkId;
@@ -21,6 +22,7 @@ use super::gate::Gate;
 use super::link::{FromNode, NodeLink};
 use super::own_runs::{OwnRuns, Ran};
 use super::restore::{find_available, restore};
+use super::second_keys::SecondKeys;
 use super::{Answer, Board, DriverParts, DriverRequest, Load};
 use crate::in_place::in_place;
 use crate::leasing::client::{LeasingEvent, LeasingRequest};
@@ -54,6 +56,7 @@ pub(super) struct DriverLoop {
     slots: u32,
     pub(super) load: watch::Sender<Load>,
     gate: Gate,
+    second_keys: SecondKeys,
 }
 
 impl DriverLoop {
@@ -62,6 +65,7 @@ impl DriverLoop {
         let engine = parts.engine.map(|engine| OwnRuns::new(engine, parts.store.clone()));
         let gate = Gate::new(engine.is_some().then(|| parts.store.clone()), parts.is_private);
         let mut new = Self {
+            second_keys: SecondKeys::new(parts.store.clone()),
             store: parts.store,
             force: Force::new(parts.policy),
             demands: BTreeMap::new(),
@@ -132,6 +136,16 @@ impl DriverLoop {
             }
             LeasingEvent::Ended(run, end) => self.end(run, end),
             LeasingEvent::Learned(_, outputs, _) if self.has_lost_output(&outputs) => {}
+            LeasingEvent::Learned(key, _, by) if is_second_key(key) => {
+                let Some(name) = self.second_keys.step_of(key) else { return };
+                let Some(outputs) = self.second_keys.find(name) else {
+                    // The node holds the run until a look-up has failed.
+                    return self.executors.send(LeasingRequest::LookUp(name, None));
+                };
+                self.gate.on_result(name, &outputs);
+                self.events.emit(&Event::Learned(name, by));
+                self.apply(Input::ExternalResult(name, outputs));
+            }
             LeasingEvent::Learned(name, outputs, by) => {
                 // The run was that of another build on this machine.
                 let is_of_twin = by.is_none() && self.executors.has_started(name);
@@ -155,6 +169,10 @@ impl DriverLoop {
             && !self.commands.contains_key(&name)
         {
             self.gate.on_result(name, outputs);
+            if self.second_keys.on_result(name) {
+                // The sample has confirmed the result that was found, which therefore counts as reused.
+                return self.apply(Input::ExternalResult(name, Arc::clone(outputs)));
+            }
         }
         self.executors.settle(run);
         self.apply(Input::Ended(run, end));
@@ -184,6 +202,7 @@ impl DriverLoop {
                 self.executors.send(LeasingRequest::Outputs(policy));
             }
             DriverRequest::Relocate(name, it) => self.apply(Input::Relocatable(name, it)),
+            DriverRequest::SecondKey(name, key) => self.second_keys.add(name, *key),
             DriverRequest::Reopen(name) => self.apply(Input::Reopen(name)),
             DriverRequest::AskFirst(member) => self.first = Some(member),
             DriverRequest::Audience(audience) => self.gate.audience = *audience,
@@ -262,7 +281,9 @@ impl DriverLoop {
                 // The recorder checks each file of a command.
                 let is_withheld = command.is_none() && !self.gate.admit(name, &thunk);
                 if command.is_none() && self.gate.executor(name) != Reduction::PRIVATE {
-                    self.executors.send(LeasingRequest::Share(name));
+                    for name in [name].into_iter().chain(self.second_keys.key_of(name)) {
+                        self.executors.send(LeasingRequest::Share(name));
+                    }
                 }
                 self.executors.start(run, (name, thunk), level, command, is_withheld);
             }
@@ -305,8 +326,14 @@ impl DriverLoop {
                 self.gate.add_variant(name, by);
                 self.forget_variant(name, by);
             }
+            ThunkEvent::Executed(thunk) | ThunkEvent::Failed(thunk, _) => {
+                self.second_keys.close(self.gate.original(thunk), thunk);
+            }
             ThunkEvent::Reused(thunk) => {
-                if let Ok(Some(known)) = in_place(|| self.store.find_recorded(thunk)) {
+                // A sample has saved no time.
+                if !self.second_keys.close(self.gate.original(thunk), thunk)
+                    && let Ok(Some(known)) = in_place(|| self.store.find_recorded(thunk))
+                {
                     let executor = known.executor.clone();
                     self.events.emit(&Event::Found { thunk, usage: known.usage, executor });
                 }
@@ -318,14 +345,28 @@ impl DriverLoop {
 
     /// Returns the outputs of a thunk if the memo has them, and asks other members otherwise.
     fn query_memo(&mut self, name: ThunkName) -> Option<Outputs> {
-        let known = self.find_outputs(name);
+        let known = self.find_outputs(name).or_else(|| self.find_by_second_key(name));
         known.iter().for_each(|outputs| self.gate.on_outputs(name, outputs));
         let may_ask = || self.commands.contains_key(&name) || self.gate.may_look_up(name);
         if known.is_none() && self.executors.has_node() && !self.is_forgotten(name) && may_ask() {
             // The answer may arrive at any time. The node waits for it only briefly.
-            self.executors.send(LeasingRequest::LookUp(name, self.first));
+            self.executors.send(match self.second_keys.wanted(name) {
+                Some(key) => LeasingRequest::LookUpEither(name, key),
+                None => LeasingRequest::LookUp(name, self.first),
+            });
         }
         known
+    }
+
+    /// Returns the outputs that the memo has under the second key of a thunk, if this is the variant that would run.
+    fn find_by_second_key(&mut self, name: ThunkName) -> Option<Outputs> {
+        let graph = self.force.graph();
+        let node =
+            graph.find(&name).map(|id| graph.get(id)).filter(|it| it.relocation.is_none())?;
+        self.second_keys.open(self.gate.original(name), name, node.thunk.as_deref()?)?;
+        let outputs = (!self.is_forgotten(name)).then(|| self.second_keys.find(name))??;
+        self.gate.on_result(name, &outputs);
+        Some(outputs)
     }
 
     fn is_forgotten(&self, name: ThunkName) -> bool {

@@ -38,7 +38,7 @@ impl Gate {
         self.originals.insert(variant, self.original(name));
     }
 
-    fn original(&self, name: ThunkName) -> ThunkName {
+    pub(super) fn original(&self, name: ThunkName) -> ThunkName {
         self.originals.get(&name).copied().unwrap_or(name)
     }
 

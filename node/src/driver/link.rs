@@ -28,6 +28,12 @@ impl NodeLink {
     }
 
     pub(super) fn send(&mut self, request: LeasingRequest) {
+        let request = match request {
+            LeasingRequest::LookUpEither(name, _) if !self.client.knows_second_keys => {
+                LeasingRequest::LookUp(name, None)
+            }
+            other => other,
+        };
         let is_known = match request {
             LeasingRequest::Outputs(_) => self.client.can_keep,
             LeasingRequest::Share(_) => self.client.can_share,

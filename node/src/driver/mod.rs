@@ -14,6 +14,7 @@ mod own_runs;
 mod released;
 mod restore;
 mod run_failures;
+mod second_keys;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +25,7 @@ use mesh_protocol::disclosure::Audience;
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::relocation::Relocation;
+use mesh_protocol::relocation::{Relocation, SecondKey};
 pub use mesh_protocol::sched::custody::OutputPolicy;
 use mesh_protocol::sched::force::{ForceError, ForcePolicy};
 use mesh_protocol::sched::offload::{OffloadPolicy, Offloader, OwnPart, Reach, WorkId};
@@ -39,6 +40,8 @@ pub use self::released::{Progress, Watcher};
 pub(crate) use self::restore::contains_common_root;
 pub use self::restore::{find_result, restore_outputs};
 pub use self::run_failures::RunFailures;
+pub use self::second_keys::has_result_by_key;
+pub(crate) use self::second_keys::origin_in;
 use crate::control::BuildSession;
 use crate::leasing::Leasing;
 
@@ -126,6 +129,7 @@ enum DriverRequest {
     Offer(WorkId, Arc<Thunk>, OutputRef, oneshot::Sender<Answer>),
     Add(ThunkName, Arc<Thunk>),
     Relocate(ThunkName, Arc<Relocation>),
+    SecondKey(ThunkName, Box<SecondKey>),
     Reopen(ThunkName),
     Demand(OutputRef, oneshot::Sender<Answer>),
     AskFirst(PeerId),
@@ -182,6 +186,11 @@ impl Driver {
     /// Says that the path of a thunk's project probably does not matter. Call it before the first demand.
     pub async fn relocate(&self, name: ThunkName, relocation: Arc<Relocation>) {
         self.send(DriverRequest::Relocate(name, relocation)).await;
+    }
+
+    /// Says what cannot reach the outputs of a thunk. Call it before the first demand.
+    pub async fn set_second_key(&self, name: ThunkName, key: SecondKey) {
+        self.send(DriverRequest::SecondKey(name, Box::new(key))).await;
     }
 
     /// Says that an earlier result of a thunk may be outdated. Call it before the thunk is added again.

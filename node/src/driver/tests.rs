@@ -74,6 +74,7 @@ impl World {
             load: load_seen,
             can_keep: false,
             can_share: false,
+            knows_second_keys: false,
         };
         let progress = Arc::new(Mutex::new(Vec::new()));
         let seen = Arc::clone(&progress);

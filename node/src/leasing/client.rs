@@ -40,6 +40,9 @@ pub(crate) enum LeasingRequest {
     Prefer(PeerId),
     /// Asks other members for the result of a thunk, beginning with this one. There is a reply only if one knows it.
     LookUp(ThunkName, Option<PeerId>),
+    /// The same, and then for the result that a second key stands for. A reply for that has the name of the key; the thunk
+    /// then waits until the driver stops it, or looks it up again.
+    LookUpEither(ThunkName, ThunkName),
     /// Sets the work that will become thunks when there are workers, and the slots that run it meanwhile.
     Backlog(Backlog),
     /// Sets the way in which outputs reach this machine. From now on, the driver receives events about kept ones.
@@ -82,6 +85,8 @@ pub(crate) struct Client {
     pub(crate) can_keep: bool,
     /// True if the task knows [`LeasingRequest::Share`], and the members that may get the driver's results.
     pub(crate) can_share: bool,
+    /// True if the task knows [`LeasingRequest::LookUpEither`].
+    pub(crate) knows_second_keys: bool,
 }
 
 /// Channel from a driver to a leasing task.
@@ -121,7 +126,7 @@ impl Client {
         let event_sender = Some(event_sender);
         let requests =
             LeasingSender::Local(LocalSender { id, guest, is_final: false, inbox, event_sender });
-        Self { events, requests, load, can_keep: true, can_share: false }
+        Self { events, requests, load, can_keep: true, can_share: false, knows_second_keys: false }
     }
 
     /// Says that the driver cannot repeat a thunk that fails, so that the node has to confirm the failure.

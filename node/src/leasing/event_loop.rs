@@ -409,7 +409,8 @@ impl LeasingLoop {
                 self.update_preferred();
             }
             LeasingRequest::Backlog(backlog) => drop(self.backlogs.insert(client, backlog)),
-            LeasingRequest::LookUp(name, first) => self.look_up(client, name, first),
+            LeasingRequest::LookUp(name, first) => self.look_up(client, name, first, None),
+            LeasingRequest::LookUpEither(name, key) => self.look_up(client, name, None, Some(key)),
             LeasingRequest::Share(name) => self.share(client, name),
             LeasingRequest::Outputs(it) => self.requester.runs.set_output_policy(client, it),
             LeasingRequest::Bring(names) => self.lease(lease::Input::Bring(names)),

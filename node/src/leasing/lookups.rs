@@ -18,12 +18,15 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::lease::{Input, Leases};
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Time;
+use mesh_store::Store;
 
 use super::client::{ClientId, LeasingEvent};
 use super::event_loop::LeasingLoop;
 use super::sign;
 use super::tasks::TaskResult;
-use crate::records::Records;
+use crate::driver::origin_in;
+use crate::in_place::in_place;
+use crate::records::{Acceptance, Records};
 
 /// Number of thunks in a row that may wait in vain in any build.
 const MISSES_MAX: u32 = 8;
@@ -70,6 +73,8 @@ pub(super) enum Found {
     Adopted(Arc<Reduction>),
     /// This worker has the result, and keeps its outputs.
     At(PeerId),
+    /// This second key and the result that it stands for are in the memo now.
+    ByKey(ThunkName, Arc<Reduction>),
 }
 
 /// A look-up that has not ended.
@@ -77,6 +82,7 @@ pub(super) enum Found {
 struct Lookup {
     /// Member to ask before the others.
     first: Option<PeerId>,
+    second_key: Option<ThunkName>,
     /// The [`Input::Ready`] that waits for it.
     ready: Option<Input>,
     /// Set by its task when only the outputs are missing.
@@ -137,11 +143,20 @@ impl ResultLookups {
 }
 
 impl LeasingLoop {
-    pub(super) fn look_up(&mut self, client: ClientId, name: ThunkName, first: Option<PeerId>) {
+    pub(super) fn look_up(
+        &mut self,
+        client: ClientId,
+        name: ThunkName,
+        first: Option<PeerId>,
+        second_key: Option<ThunkName>,
+    ) {
         let has_copies = || self.executor.records.as_ref().is_some_and(Records::has_copies);
         if (self.has_others() || has_copies()) && self.keeper_of(client, name).is_none() {
             self.lookups.push(client, name, first);
+            self.lookups.held.entry((client, name)).and_modify(|it| it.second_key = second_key);
             self.start_next();
+        } else {
+            self.release(client, name, 0, None);
         }
     }
 
@@ -203,12 +218,15 @@ impl LeasingLoop {
             self.lookups.held.entry((client, name)).and_modify(|it| it.since = Some(now));
             let held = self.lookups.held.get(&(client, name));
             let first = held.and_then(|lookup| lookup.first);
+            let second_key = held.and_then(|lookup| lookup.second_key);
+            let store = self.executor.store.clone();
             let is_found = held.map(|lookup| Arc::clone(&lookup.is_found)).unwrap_or_default();
             let rule = self.overseer.acceptance(client);
             self.tasks.spawn(TaskResult::LookedUp(client, name, Found::Nothing), async move {
                 let Some((reduction, publisher)) = records.find_reduction(name, first, &rule).await
                 else {
-                    return TaskResult::LookedUp(client, name, Found::Nothing);
+                    let found = find_by_key(&records, &store, second_key, &rule, &is_found).await;
+                    return TaskResult::LookedUp(client, name, found.unwrap_or(Found::Nothing));
                 };
                 if keepers.contains(&publisher)
                     && sign::peer_of(&reduction.executor) == Some(publisher)
@@ -229,11 +247,12 @@ impl LeasingLoop {
             self.lookups.patience.get_mut(&client).into_iter().for_each(Patience::hit);
         }
         let lookup = self.lookups.held.get(&(client, name));
+        let learned = if let Found::ByKey(key, _) = found { key } else { name };
         match found {
-            Found::Adopted(reduction) => {
+            Found::Adopted(reduction) | Found::ByKey(_, reduction) => {
                 let by = sign::peer_of(&reduction.executor);
                 let outputs = Arc::new(reduction.outputs.clone());
-                self.requester.runs.send_event(client, LeasingEvent::Learned(name, outputs, by));
+                self.requester.runs.send_event(client, LeasingEvent::Learned(learned, outputs, by));
                 // The driver stops a run that waits.
                 if let Some(Lookup { ready: None, .. }) = lookup {
                     self.release(client, name, 0, None);
@@ -241,15 +260,39 @@ impl LeasingLoop {
             }
             Found::At(worker) => self.release(client, name, 0, Some(worker)),
             Found::Nothing => {
-                if let Some(since) = lookup.and_then(|lookup| lookup.since) {
+                if let Some(Lookup { since: Some(since), second_key, .. }) = lookup {
+                    let trips = if second_key.is_some() { 4 } else { 2 };
                     self.lookups.is_slow =
-                        self.now() - since >= limits::NEAR_ROUND_TRIP.saturating_mul(2);
+                        self.now() - *since >= limits::NEAR_ROUND_TRIP.saturating_mul(trips);
                 }
                 self.release(client, name, 1, None);
             }
         }
         self.start_next();
     }
+}
+
+/// Copies a second key into the memo, and the result that it stands for.
+async fn find_by_key(
+    records: &Records,
+    store: &Store,
+    key: Option<ThunkName>,
+    rule: &Acceptance,
+    is_found: &AtomicBool,
+) -> Option<Found> {
+    let adopt = async |name| {
+        let (reduction, publisher) = records.find_reduction(name, None, rule).await?;
+        is_found.store(true, Ordering::Relaxed);
+        Some(records.adopt_reduction(reduction, publisher).await?.reduction)
+    };
+    let filed = adopt(key?).await?;
+    let exact = in_place(|| origin_in(store, &filed))?.thunk();
+    let result = match in_place(|| (store.find_reduction(exact), store.is_forgotten(exact))) {
+        (Ok(Some(known)), _) => known,
+        (_, Ok(false)) => adopt(exact).await?,
+        _ => return None,
+    };
+    Some(Found::ByKey(key?, result))
 }
 
 #[cfg(test)]

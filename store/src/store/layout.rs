@@ -9,6 +9,7 @@
 //! results  makers        objects with results of watched commands, by key and by output; may be deleted
 //! puts                   objects put by people, to be announced to others; may be deleted
 //! owners/…               projects from which files, objects and results were made
+//! toolchains/…           pairs of toolchains whose samples were equal, or have differed
 //! checksums              for verifying large objects again; may be deleted
 //! stat-cache             names of the user's files by their inodes and times; may be deleted
 //! durable                time up to which blobs are on the disk, not only in its cache

@@ -6,6 +6,7 @@ mod debugging;
 mod jobs_of_ci;
 mod misses;
 mod presence;
+mod second_key;
 mod seen_paths;
 
 use std::fs;

@@ -1,5 +1,6 @@
 //! State that all models need while they plan one call.
 
+mod absolute_includes;
 mod embedded;
 mod installations;
 pub(crate) mod layout;
@@ -7,7 +8,7 @@ pub(crate) mod projects;
 mod secrets;
 pub(crate) mod texts;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -16,7 +17,7 @@ use std::sync::atomic::AtomicBool;
 
 use layout::{ThunkInputs, abs};
 use mesh_protocol::disclosure::Rule;
-use mesh_protocol::name::Tag;
+use mesh_protocol::name::{Tag, ValueName};
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{Function, Limits, Output, Platform, Source, Thunk, ThunkSpec};
 
@@ -30,6 +31,8 @@ use crate::path_binding::{PathBinding, PathMapping, PathUse};
 use crate::plan::{Call, FileSource, Files, PlannedOutput, PlannedThunk, Settings};
 use crate::reason::{LocalReason, PlanResult, check_process_file, is_of_sandbox};
 use crate::scan::evaluation::dialect::Dialects;
+use crate::second_key::KeyParts;
+use crate::second_key::unit::Essences;
 use crate::tool::is_program;
 use crate::toolchain::closure::{Closure, Closures, Roots};
 use crate::toolchain::debug_format::DebugFormats;
@@ -61,6 +64,7 @@ pub(crate) struct Caches {
     prefixes: Prefixes,
     inherited_secrets: secrets::Inherited,
     texts: texts::Texts,
+    pub(crate) essences: Essences,
     pub(crate) symbols: Symbols,
     pub(crate) dialects: Dialects,
     pub(crate) debug_formats: DebugFormats,
@@ -124,6 +128,10 @@ pub(crate) struct Context<'a> {
     pub(crate) has_read_changed_file: Cell<bool>,
     /// Directories of headers that the call names by a path with the root of the project.
     pub(crate) absolute_directories: Vec<DirId>,
+    /// True if the compiler finds a file or a directory of headers by a path that begins in the working directory.
+    pub(crate) has_relative_paths: bool,
+    /// The inputs outside of trees that a preprocessor may read.
+    pub(crate) separate_texts: Vec<Rc<str>>,
     /// True if the tool sorts its output by the rules of the locale.
     pub(crate) sorts: bool,
     /// Reason why the output depends on the paths by which the call names its files, although it may not contain them.
@@ -140,6 +148,11 @@ pub(crate) struct Context<'a> {
     /// True if files of the build may differ from their stored contents by [their root](crate::own_paths).
     has_own_paths: bool,
     rule: &'a Rule,
+    /// True if the general libraries that the tool loads do not shape its output.
+    pub(crate) ignores_libraries: bool,
+    /// Contents of inputs, each with the one that it has in the relocated thunk.
+    moved_texts: Vec<(ValueName, ValueName)>,
+    pub(crate) key_parts: Rc<RefCell<KeyParts>>,
 }
 
 /// Decisions of a model about the thunk.
@@ -192,6 +205,8 @@ impl<'a> Context<'a> {
             names_clock: false,
             has_read_changed_file: Cell::new(false),
             absolute_directories: Vec::new(),
+            has_relative_paths: false,
+            separate_texts: Vec::new(),
             sorts: false,
             use_of_names: None,
             path_dependence: PathUse::No,
@@ -200,6 +215,9 @@ impl<'a> Context<'a> {
             mapping: settings.map_paths.into(),
             has_own_paths: settings.map_paths,
             rule: &settings.rule,
+            ignores_libraries: false,
+            moved_texts: Vec::new(),
+            key_parts: Rc::default(),
         })
     }
 
@@ -455,6 +473,10 @@ impl<'a> Context<'a> {
         self.roots.insert(self.program.clone());
         let closure = self.closure()?;
         check_library_path(&self, &closure)?;
+        let reads_library =
+            || closure.general_libraries().any(|it| self.view.regular_files.contains_key(it));
+        self.key_parts.borrow_mut().closure =
+            (self.ignores_libraries && !reads_library()).then(|| Arc::clone(&closure));
         let (rule, own) = (self.rule, &self.call.environment);
         // A newer tool may have options that write further files. Its real run must then make them.
         let planned = self.assemble(draft, &closure, true)?;
@@ -498,7 +520,12 @@ impl<'a> Context<'a> {
         }
         add_library_path(&mut environment, closure);
         let path_dependence = self.path_dependence(closure, &draft.arguments, &environment);
-        let installations = self.movable_installations(closure).unwrap_or_default();
+        if let Some(unit) = &mut self.key_parts.borrow_mut().unit {
+            // Only for a step that is relocated is it known where the path of its directory can show.
+            unit.build.take_if(|_| path_dependence != PathUse::No);
+        }
+        let mut installations = self.movable_installations(closure).unwrap_or_default();
+        self.moved_texts.iter().for_each(|(own, moved)| installations.replace(*own, *moved));
         let caches = self.caches;
         let ThunkInputs { inputs, symlinks, mut directories } =
             layout::place(&self.view, closure, &self.system_directories, &caches.trees)?;

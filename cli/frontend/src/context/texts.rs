@@ -29,6 +29,7 @@ pub(super) struct Texts {
     nasm: ByContent<SourceSyntax, NasmDirectives>,
     uses: ByContent<SourceSyntax, Uses>,
     file_names: ByContent<SourceSyntax, BTreeSet<Box<str>>>,
+    pub(super) moved: ByContent<(), Option<super::absolute_includes::Moved>>,
     /// Without and with the text between the directives.
     outlines: [ByContent<SourceSyntax, Outline>; 2],
 }

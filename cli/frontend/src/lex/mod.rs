@@ -11,7 +11,7 @@ pub(crate) mod macros;
 pub(crate) mod nasm;
 pub(crate) mod outline;
 pub(crate) mod precompiled;
-mod readings;
+pub(crate) mod readings;
 pub(crate) mod tokens;
 
 use std::cell::OnceCell;
@@ -748,7 +748,7 @@ pub(crate) fn is_word_char(c: char) -> bool {
     c.is_alphanumeric() || c == '_' || c == '$'
 }
 
-fn is_word_byte(byte: u8) -> bool {
+pub(crate) fn is_word_byte(byte: u8) -> bool {
     // A table needs no branches.
     static TABLE: [bool; 256] = {
         let (mut table, mut at) = ([false; 256], 0);

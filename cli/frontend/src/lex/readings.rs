@@ -10,7 +10,7 @@ use memchr::memmem;
 const TRIGRAPHS: [(&str, &str); 3] = [("??=", "#"), ("??/", "\\"), ("??'", "^")];
 
 /// Returns the text itself, and the forms in which a compiler may find other tokens. Nearly all texts have none.
-pub(super) fn readings(bytes: &[u8]) -> Vec<Cow<'_, [u8]>> {
+pub(crate) fn readings(bytes: &[u8]) -> Vec<Cow<'_, [u8]>> {
     let mut readings = vec![Cow::Borrowed(bytes)];
     let text = || String::from_utf8_lossy(bytes);
     let has_other_blanks = !bytes.is_ascii() && text().contains(is_other_blank);
@@ -26,7 +26,7 @@ pub(super) fn readings(bytes: &[u8]) -> Vec<Cow<'_, [u8]>> {
 }
 
 /// Returns the length of a backslash with blanks and a line end at the beginning of a text, or 0 if there is none.
-pub(super) fn continuation(text: &[u8]) -> usize {
+pub(crate) fn continuation(text: &[u8]) -> usize {
     let Some(rest) = text.strip_prefix(b"\\") else { return 0 };
     let blanks =
         rest.iter().take_while(|it| matches!(it, b' ' | b'\t' | b'\r' | 0x0b | 0x0c)).count();

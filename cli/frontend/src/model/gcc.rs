@@ -14,6 +14,7 @@ mod named_files;
 mod path_dependence;
 mod preprocessor;
 mod run_paths;
+mod second_key;
 mod specs;
 
 use std::borrow::Cow;
@@ -77,6 +78,9 @@ fn plan_with(
     link_time: bool,
 ) -> PlanResult<PlannedThunk> {
     let mut call = options::parse(given, is_cxx)?;
+    if call.mode == Mode::Object {
+        context.view.watch_build(context.cwd);
+    }
     check_sources(&context, &call)?;
     if let Some(root) =
         context.view.root().filter(|_| context.maps_paths() && call.mode == Mode::Link)
@@ -176,7 +180,9 @@ fn plan_with(
     }
     let all_words = with_configured(&configured, &words);
     let compile = Compile { compiler: &compiler, kind, call: &call, words: &all_words };
-    let maps = compile.settle(&mut context, maps);
+    let mut maps = compile.settle(&mut context, maps);
+    let is_at_root = compile.name_root_as_directory(&context, &mut maps, &mut environment);
+    compile.allow_second_key(&mut context, &configured, is_at_root);
     // Options of the call come later, and take precedence.
     words.splice(..0, maps);
     if call.listing.is_some() {

@@ -81,8 +81,10 @@ pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResu
     }
     let package = context.variable(PACKAGE).ok_or(LocalReason::Unclear("not a call by Cargo"))?;
     // Cargo hides the lints of the crates that it has downloaded.
-    let is_edited =
-        !arguments.hides_lints && editing::is_edited(&context, &arguments, package.as_ref());
+    let may_matter = arguments.is_incremental || width::remove(&mut words.clone()).is_some();
+    let is_edited = may_matter
+        && !arguments.hides_lints
+        && editing::is_edited(&context, &arguments, package.as_ref());
     if is_edited && arguments.is_incremental {
         return Err(LocalReason::Incremental.into());
     }
@@ -124,6 +126,7 @@ pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResu
     all.extend(maps);
     let tool = if clippy.is_some() { "clippy" } else { "rustc" };
     let description = format!("{tool} {}", arguments.crate_name);
+    context.ignores_libraries = !links;
     let mut planned = context.finish(Draft {
         arguments: all,
         environment,

@@ -4,6 +4,7 @@
 //! none. A later build therefore only repeats the [`Log`]. That also notices a new header which hides an old one.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use foldhash::HashMap;
@@ -11,8 +12,9 @@ use mesh_protocol::name::Digest;
 use mesh_protocol::thunk::Source;
 use serde::{Deserialize, Serialize};
 
-use super::SearchPath;
+use super::{SearchPath, Unit};
 use crate::context::Context;
+use crate::lex::SourceSyntax;
 use crate::plan::FileSource;
 use crate::reason::{LocalReason, PlanResult, check_process_file};
 use crate::view::{DirId, ResolvedPath, View};
@@ -82,7 +84,7 @@ pub(super) struct Log {
     names: String,
     lookups: Vec<(Origin, u16, Role)>,
     outcomes: Digest,
-    content_path: Option<String>,
+    content_paths: BTreeSet<String>,
 }
 
 /// Performs and records look-ups.
@@ -99,8 +101,8 @@ pub(super) struct Finder<'s> {
     /// For the first component of a name, the positions in the search path that have it.
     candidates: HashMap<Box<str>, Rc<[usize]>>,
     outcomes: Vec<u8>,
-    /// The first path in the text of a file that contains the root of the project.
-    content_path: Option<String>,
+    /// The paths in the texts of files that contain the root of the project.
+    content_paths: BTreeSet<String>,
 }
 
 impl<'s> Finder<'s> {
@@ -114,7 +116,7 @@ impl<'s> Finder<'s> {
             contents: HashMap::default(),
             candidates: HashMap::default(),
             outcomes: Vec::new(),
-            content_path: None,
+            content_paths: BTreeSet::new(),
         };
         for directory in [&cwd].into_iter().chain(search.lists().into_iter().flatten()) {
             finder.number_of(*directory);
@@ -137,8 +139,8 @@ impl<'s> Finder<'s> {
 
     /// Notes a path in the text of a file, which would not move with the project.
     pub(super) fn note_content_path(&mut self, view: &View<'_>, path: &str) {
-        if self.content_path.is_none() && view.names_root(path) {
-            self.content_path = Some(path.to_owned());
+        if view.names_root(path) {
+            self.content_paths.insert(path.to_owned());
         }
     }
 
@@ -284,7 +286,7 @@ impl<'s> Finder<'s> {
             names: self.lookups.iter().flat_map(|lookup| [&lookup.name, "\0"]).collect(),
             lookups: self.lookups.iter().map(|it| (it.origin, it.check(), role(it))).collect(),
             outcomes: Digest::of(&self.outcomes),
-            content_path: self.content_path.clone(),
+            content_paths: self.content_paths.clone(),
         }
     }
 
@@ -302,20 +304,32 @@ impl<'s> Finder<'s> {
             };
             lookup.found.iter().for_each(|found| found.use_as(role));
         }
-        self.content_path = log.content_path;
+        self.content_paths = log.content_paths;
         Digest::of(&self.outcomes) == log.outcomes
     }
 
-    /// Adds the used files to a view.
-    pub(super) fn finish(self, context: &mut Context<'_>) -> PlanResult<()> {
-        self.content_path.iter().for_each(|path| context.view.note_content_path(path));
+    /// Adds the used files of a unit to a view.
+    pub(super) fn finish(self, context: &mut Context<'_>, unit: &Unit<'_>) -> PlanResult<()> {
+        let is_relative =
+            |it: &Lookup| it.origin == Origin::Directory(0) && !it.name.starts_with('/');
+        context.has_relative_paths |=
+            self.lookups.iter().any(|it| it.found.is_some() && is_relative(it));
+        let mut separate = 0;
         let found = self.lookups.iter().filter_map(|lookup| lookup.found.as_ref());
         for found in found.filter(|found| found.role.get() != Role::Unused) {
             let is_header = found.role.get() == Role::Header;
             if !is_header {
                 context.check_embedded(&found.resolved.real)?;
+                separate += 1;
             }
             context.view.add_known(&found.resolved, &found.file, is_header);
+        }
+        // Besides the source, these are files whose bytes count as they are.
+        match unit.syntax == SourceSyntax::C && separate == 1 {
+            true => context.move_includes(&self.content_paths),
+            false => {
+                self.content_paths.iter().for_each(|path| context.view.note_content_path(path))
+            }
         }
         Ok(())
     }

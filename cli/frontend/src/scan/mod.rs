@@ -269,7 +269,7 @@ pub(crate) fn add(context: &mut Context<'_>, unit: &Unit<'_>, ask: Ask<'_>) -> P
                 findings
             }
         };
-    finder.finish(context)?;
+    finder.finish(context, unit)?;
     findings.apply(context, unit.is_clang)
 }
 

@@ -8,9 +8,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
-use mesh_protocol::name::ValueName;
+use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::relocation::Installations;
 use mesh_protocol::thunk::Source;
 use mesh_protocol::tree::Leaf;
@@ -20,6 +20,7 @@ use super::elf::{self, Needs};
 use super::prefix::Prefixes;
 use crate::plan::Files;
 use crate::reason::{LocalReason, PlanResult};
+use crate::second_key::libraries::{self, Part};
 use crate::view::View;
 use crate::view::identity::FileStamp;
 use crate::view::listing::DirectoryCache;
@@ -68,13 +69,47 @@ pub(crate) struct Closure {
     pub(crate) library_names: BTreeSet<String>,
     /// The same tree with the installations at their common paths, if they can move.
     pub(crate) moved_tree: Option<ValueName>,
+    /// Files of which only a part counts for a second key.
+    general: Vec<(String, ValueName, Part)>,
+    /// Each of the trees, with a digest of all its other entries.
+    rests: Vec<(ValueName, Digest)>,
+    general_names: OnceLock<Vec<(ValueName, Digest)>>,
 }
 
 impl Closure {
     /// Returns a tree that has no file of this machine, so that every input is laid over it.
     pub(crate) fn of_image(tree: ValueName) -> Self {
         let (entries, stamps, library_path, library_names) = Default::default();
-        Self { tree, entries, stamps, library_path, library_names, moved_tree: None }
+        let (moved_tree, general, rests, general_names) = Default::default();
+        Self {
+            tree,
+            entries,
+            stamps,
+            library_path,
+            library_names,
+            moved_tree,
+            general,
+            rests,
+            general_names,
+        }
+    }
+
+    /// Returns the real paths of its [general libraries](libraries).
+    pub(crate) fn general_libraries(&self) -> impl Iterator<Item = &str> {
+        self.general.iter().map(|(path, ..)| path.as_str())
+    }
+
+    /// Returns each of its trees with the name that it has for all patch levels of these libraries.
+    pub(crate) fn general_names(&self) -> &[(ValueName, Digest)] {
+        self.general_names.get_or_init(|| {
+            let with_code = self.general.iter().filter(|(.., part)| *part == Part::Code);
+            let code = with_code.map(|(path, name, _)| {
+                libraries::code_of(path, *name).unwrap_or(name.digest()).sha256
+            });
+            let code = Vec::from_iter(code.flatten());
+            let name = |rest: &Digest| Digest::of(&[&rest.sha256[..], &code].concat());
+            self.rests.iter().map(|(tree, rest)| (*tree, name(rest))).collect()
+        })
     }
 
     /// Returns true if this file or link is in the tree.
@@ -316,13 +351,15 @@ impl<'a> Builder<'a> {
 
     fn finish(self, trees: &TreeStore, prefixes: &Prefixes) -> PlanResult<Closure> {
         let mut leaves = Vec::new();
-        let mut entries = BTreeMap::new();
+        let (mut entries, mut general) = (BTreeMap::new(), Vec::new());
         for (path, view_file) in &self.view.regular_files {
             let Source::Value(name) = view_file.file.source else {
                 return Err(LocalReason::Toolchain(format!("{path} is a placeholder")).into());
             };
             leaves.push((&path[1..], Leaf::File { name, executable: view_file.file.executable }));
             entries.insert(path.to_string(), None);
+            let part = Some(libraries::part_of(path)).filter(|it| *it != Part::Content);
+            general.extend(part.map(|part| (path.to_string(), name, part)));
         }
         for (path, target) in &self.view.links {
             leaves.push((&path[1..], Leaf::Link(target)));
@@ -330,9 +367,14 @@ impl<'a> Builder<'a> {
         }
         // Directories that a path leaves again with `..`, such as `lib/../lib64`.
         leaves.extend(self.view.directories.iter().map(|path| (&path[1..], Leaf::Directory)));
+        let moved = self.put_moved(&leaves, trees, prefixes);
+        let tree = trees.put(self.view.files, &leaves)?;
         Ok(Closure {
-            moved_tree: self.put_moved(&leaves, trees, prefixes),
-            tree: trees.put(self.view.files, &leaves)?,
+            moved_tree: moved.map(|(tree, _)| tree),
+            tree,
+            general,
+            rests: moved.into_iter().chain([(tree, without_general(&leaves))]).collect(),
+            general_names: OnceLock::new(),
             entries,
             stamps: self.stamps,
             library_path: self.library_path,
@@ -340,13 +382,14 @@ impl<'a> Builder<'a> {
         })
     }
 
-    /// Stores the tree of these leaves with the installations at their common paths, if they can move.
+    /// Stores the tree of these leaves with the installations at their common paths, if they can move. Also returns its
+    /// digest [without general libraries](without_general).
     fn put_moved(
         &self,
         leaves: &[(&str, Leaf<'_>)],
         trees: &TreeStore,
         prefixes: &Prefixes,
-    ) -> Option<ValueName> {
+    ) -> Option<(ValueName, Digest)> {
         let installations = self.view.installations();
         (!installations.is_empty() && !self.view.is_pinned()).then_some(())?;
         let mut moved = Vec::new();
@@ -367,8 +410,22 @@ impl<'a> Builder<'a> {
             Leaf::Link(_) => (&path[1..], Leaf::Link(target)),
             other => (&path[1..], *other),
         });
-        trees.put(self.view.files, &Vec::from_iter(leaves)).ok()
+        let leaves = Vec::from_iter(leaves);
+        Some((trees.put(self.view.files, &leaves).ok()?, without_general(&leaves)))
     }
+}
+
+/// Returns a digest of the leaves of a toolchain, in which general libraries count by their paths alone.
+fn without_general(leaves: &[(&str, Leaf<'_>)]) -> Digest {
+    let describe = |(path, leaf): &(&str, Leaf<'_>)| match leaf {
+        Leaf::File { .. } if libraries::part_of(&format!("/{path}")) != Part::Content => {
+            format!("{path}\0library\0")
+        }
+        Leaf::File { name, executable } => format!("{path}\0file {name} {executable}\0"),
+        Leaf::Link(target) => format!("{path}\0link {target}\0"),
+        Leaf::Directory => format!("{path}\0directory\0"),
+    };
+    Digest::of(String::from_iter(BTreeSet::from_iter(leaves.iter().map(describe))).as_bytes())
 }
 
 fn text(path: &Path) -> PlanResult<&str> {

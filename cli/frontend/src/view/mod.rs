@@ -5,6 +5,7 @@
 //! links that it followed, and each file at its real path. The same path then leads to the same
 //! file in the sandbox.
 
+mod build_directory;
 pub(crate) mod identity;
 pub(crate) mod listing;
 pub(crate) mod store_files;
@@ -27,6 +28,7 @@ use object::read::ReadCache;
 use crate::path_binding::PathBinding;
 use crate::plan::{FileSource, Files, ReadError};
 use crate::reason::{FrontendError, LocalReason, PlanResult};
+use build_directory::BuildDirectory;
 use listing::{DirectoryCache, EntryKind, Listing};
 
 /// Maximum number of symbolic links that Linux follows in one path.
@@ -94,6 +96,7 @@ pub(crate) struct View<'a> {
     /// Trees of whole directories by their real paths.
     pub(crate) trees: BTreeMap<Rc<str>, ValueName>,
     root: Option<ProjectRoot<'a>>,
+    build: Option<BuildDirectory>,
     installations: Installations,
     /// Directories of the installations, each before those in it.
     installed: Vec<DirId>,
@@ -125,6 +128,7 @@ impl<'a> View<'a> {
             directories: BTreeSet::new(),
             trees: BTreeMap::new(),
             root: None,
+            build: None,
             installations: Installations::default(),
             installed: Vec::new(),
             is_pinned: Cell::new(false),
@@ -216,7 +220,8 @@ impl<'a> View<'a> {
     /// Returns the directory where the resolution of an absolute path begins, and the rest of the
     /// path. A relocated path begins at the root of the project, or at an installation.
     fn start_of<'t>(&self, text: &'t str) -> (DirId, &'t str) {
-        let mut moved = self.root.iter().map(|root| &root.id).chain(self.installed.iter().rev());
+        let own = self.build.iter().map(|it| &it.id).chain(self.root.iter().map(|it| &it.id));
+        let mut moved = own.chain(self.installed.iter().rev());
         let rest = moved.find_map(|id| {
             let rest = text.strip_prefix(&*self.path_of(*id))?;
             (rest.is_empty() || rest.starts_with('/')).then_some((*id, rest))
@@ -456,12 +461,14 @@ impl<'v, 'a> Walk<'v, 'a> {
                     self.traversed.directories.push(self.at);
                     self.view.note_crossing(self.at);
                     self.view.pin_if(self.view.installed.contains(&self.at));
+                    self.at_build().inspect(|it| it.is_left.set(true));
                     self.at = self.view.parent(self.at);
                 }
                 name => match self.view.kind(self.at, name)? {
                     EntryKind::Directory => {
                         self.at = self.view.child(self.at, name);
                         self.view.pin_if(self.view.installed.contains(&self.at));
+                        self.at_build().inspect(|it| it.is_entered.set(true));
                         if !self.names_root {
                             self.view.note_crossing(self.at);
                         }
@@ -477,6 +484,10 @@ impl<'v, 'a> Walk<'v, 'a> {
         }
         let real = self.view.path_of(self.at);
         Some(self.end(real, true))
+    }
+
+    fn at_build(&self) -> Option<&BuildDirectory> {
+        self.view.build.as_ref().filter(|it| it.id == self.at)
     }
 
     /// Returns true if `..` leaves the project for a name that exists neither there nor in `/`, the parent of the

@@ -8,7 +8,8 @@ use std::time::Instant;
 use mesh_events::{Event, LocalCause};
 use mesh_frontend::manual_links::Links;
 use mesh_frontend::{
-    Call, Files, Frontends, Inode, LocalReason, Plan, PlannedThunk, is_executable, plain_path,
+    Call, Files, Frontends, Inode, KeyParts, LocalReason, Plan, PlannedThunk, is_executable,
+    plain_path,
 };
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_node::driver::find_result;
@@ -116,7 +117,10 @@ impl Answerer<'_> {
         if let Some(reason) = self.pass.context.failure_reason(&key) {
             return self.answer_failed(&call, &origin, reason);
         }
-        let plan = |call: &Call| self.require_executor(self.plan(call, pid, Frontends::plan)?);
+        let plan = |call: &Call| {
+            let (planned, parts) = self.plan_with(call, pid, Frontends::plan_keyed)?;
+            Ok((self.require_executor(planned)?, parts))
+        };
         let planned = plan(&call);
         if matches!(planned, Err(Refusal::Local(LocalReason::StandardInput)))
             && let Some(text) = stdin::peek(&streams[0], self.pass.input)
@@ -161,12 +165,12 @@ impl Answerer<'_> {
         &self,
         call: &Call,
         key: CallKey,
-        planned: Result<PlannedThunk, Refusal>,
+        planned: Result<(PlannedThunk, KeyParts), Refusal>,
         origin: CallerInfo,
     ) -> CallReply {
-        let planned = planned.and_then(|planned| check_faked_outputs(call, planned));
+        let planned = planned.and_then(|(it, parts)| Ok((check_faked_outputs(call, it)?, parts)));
         match planned {
-            Ok(planned) => self.step(call, Asked { key, planned, origin }),
+            Ok((planned, parts)) => self.step(call, Asked { key, planned, parts, origin }),
             Err(Refusal::Local(reason)) => {
                 let reply = self.local(
                     call,
@@ -249,8 +253,18 @@ impl Answerer<'_> {
         pid: Pid,
         way: fn(&Frontends, &Call, &dyn Files) -> Plan,
     ) -> Result<PlannedThunk, Refusal> {
+        Ok(self.plan_with(call, pid, |frontends, call, files| (way(frontends, call, files), ()))?.0)
+    }
+
+    /// The same in a way that has a further result.
+    fn plan_with<T>(
+        &self,
+        call: &Call,
+        pid: Pid,
+        way: impl Fn(&Frontends, &Call, &dyn Files) -> (Plan, T),
+    ) -> Result<(PlannedThunk, T), Refusal> {
         for _ in 0..PLANS_MAX {
-            let (plan, took) = self.pass.on_own_core(|| {
+            let ((plan, further), took) = self.pass.on_own_core(|| {
                 let _planning = self.pass.context.events.planning();
                 let started = Instant::now();
                 (way(&self.pass.context.frontends, call, &self.pass.files), started.elapsed())
@@ -265,7 +279,7 @@ impl Answerer<'_> {
                     {
                         self.make_real(&output.path, pid)?;
                     }
-                    return Ok(*planned);
+                    return Ok((*planned, further));
                 }
                 Plan::Local(reason) => return Err(Refusal::Local(reason)),
                 Plan::NeedsContent(paths) => {
@@ -313,7 +327,7 @@ impl Answerer<'_> {
     }
 
     fn try_step(&self, call: &Call, asked: Asked) -> Result<CallReply, BuildError> {
-        let Asked { key, planned, origin } = asked;
+        let Asked { key, planned, parts, origin } = asked;
         let CallerInfo { streams, umask, pid } = &origin;
         let (umask, pid) = (*umask, *pid);
         let events = &self.pass.context.events;
@@ -364,7 +378,13 @@ impl Answerer<'_> {
         });
         let PlannedThunk { thunk, outputs, description, .. } = planned;
         let thunk = Arc::new(thunk);
+        let Pass { context, files, mode, .. } = &**self.pass;
+        let second_key = (*mode != ExecutionMode::OnUse)
+            .then(|| self.pass.on_own_core(|| context.frontends.second_key(&thunk, &parts, files)));
         self.pass.runtime.block_on(async {
+            if let Some(second_key) = second_key.flatten() {
+                self.pass.session.driver().set_second_key(name, second_key).await;
+            }
             if self.pass.context.is_service {
                 self.pass.session.driver().reopen(name).await;
             }
@@ -453,6 +473,7 @@ fn check_faked_outputs(call: &Call, planned: PlannedThunk) -> Result<PlannedThun
 struct Asked {
     key: CallKey,
     planned: PlannedThunk,
+    parts: KeyParts,
     origin: CallerInfo,
 }
 

@@ -8,6 +8,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::is_name_of_results;
+use mesh_protocol::relocation::is_second_key;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::wire::copies::{Attestation, CopyId, RunMark};
 use mesh_protocol::wire::records::RecordKey;
@@ -40,7 +41,7 @@ const OF_NO_STEP: [u8; 8] = [0xff; 8];
 
 fn key_of(thunk: ThunkName) -> Key {
     let mut key = store_key(&RecordKey::Reduction(thunk));
-    if is_name_of_results(thunk) {
+    if is_name_of_results(thunk) || is_second_key(thunk) {
         key[..OF_NO_STEP.len()].copy_from_slice(&OF_NO_STEP);
     }
     key

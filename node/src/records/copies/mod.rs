@@ -132,12 +132,7 @@ impl Copies {
         if runs.is_empty() {
             return Ok(());
         }
-        let marks = BTreeSet::from_iter(runs.iter().map(|(run, _)| *run));
-        let mut thunks = Vec::new();
-        store.for_each_reduction(&mut |it| {
-            thunks.extend(RunMark::of(&it).filter(|run| marks.contains(run)).map(|_| it.thunk));
-        })?;
-        thunks.into_iter().try_for_each(|thunk| store.forget(thunk))?;
+        store.forget_runs(&runs.iter().map(|(run, _)| *run).collect())?;
         // Last, so that the next greeting repeats what has failed.
         runs.into_iter().try_for_each(|(run, at_s)| self.ledger.lock().withdraw(run, at_s))?;
         self.tell(|news| news.has_withdrawals = true);

@@ -9,18 +9,19 @@
 //! converted back by [`Relocation::restore_text`] and [`Relocation::restore_dependencies`]. If any
 //! other output contains [`COMMON_ROOT`], the path does matter, and the original thunk has to run.
 //!
-//! A toolchain or the packages of Cargo can move in the same way ([`Installations`]).
+//! A toolchain or the packages of Cargo can move in the same way ([`Installations`]). What cannot reach the
+//! outputs at all is left out of a [`SecondKey`].
 
 mod dependencies;
 mod installations;
-
-use std::collections::BTreeMap;
+mod second_key;
 
 use crate::name::Tag;
 use crate::path::AbsPath;
 use crate::thunk::{Source, Thunk, ThunkSpec};
 use dependencies::Layout;
 pub use installations::{Installation, Installations};
+pub use second_key::{Agreement, ORIGIN, Origin, SecondKey, Verdict, is_second_key};
 
 /// Root directory of every relocated project. No file contains this text by accident.
 pub const COMMON_ROOT: &str = "/mesh-common-root-b7e2";
@@ -88,48 +89,14 @@ impl Relocation {
 
     /// Returns the relocated thunk, or `None` if the thunk has no path in the project.
     pub fn thunk(&self, thunk: &Thunk) -> Option<Thunk> {
-        let spec = thunk.spec();
-        let mut moved = ThunkSpec {
-            inputs: self.keys(&spec.inputs)?,
-            directories: spec
-                .directories
-                .iter()
-                .map(|path| self.path(path))
-                .collect::<Option<_>>()?,
-            ..spec.clone()
-        };
+        let mut moved = moved(thunk.spec(), |text| self.text(text))?;
         for input in moved.inputs.values_mut() {
             if let Source::Value(name) = &mut input.source {
                 *name = self.installations.value(*name);
             }
         }
-        let links = spec.symlinks.iter();
-        moved.symlinks = links
-            .map(|(path, target)| Some((self.path(path)?, self.text(target))))
-            .collect::<Option<_>>()?;
-        for output in moved.outputs.values_mut() {
-            output.path = self.path(&output.path)?;
-        }
-        let function = &mut moved.function;
-        function.executable = self.path(&function.executable)?;
-        function.working_directory = self.path(&function.working_directory)?;
-        for argument in &mut function.arguments {
-            *argument = self.text(argument);
-        }
-        for value in function.environment.values_mut() {
-            *value = self.text(value);
-        }
         let moved = Thunk::try_from(moved).ok()?;
         (moved != *thunk).then_some(moved)
-    }
-
-    fn keys<T: Clone>(&self, map: &BTreeMap<AbsPath, T>) -> Option<BTreeMap<AbsPath, T>> {
-        map.iter().map(|(path, value)| Some((self.path(path)?, value.clone()))).collect()
-    }
-
-    /// Returns `None` for a path that is too long after the relocation.
-    fn path(&self, path: &AbsPath) -> Option<AbsPath> {
-        self.text(path.as_str()).parse().ok()
     }
 
     /// Replaces all paths that move. An installation may contain the project, but not the reverse.
@@ -189,15 +156,43 @@ impl Relocation {
             let restored = self.restore_text(text.as_bytes());
             restored.and_then(|it| String::from_utf8(it).ok()).unwrap_or_else(|| text.to_owned())
         };
-        let layout = match tag.as_str().split('.').next()? {
-            DEPENDENCIES => Layout::Gcc,
-            CLANG_DEPENDENCIES => Layout::Clang,
-            // These have no breaks that depend on lengths.
-            RUST_DEPENDENCIES | PREPROCESSED | MODULE_DEPENDENCIES => return Some(restore(text)),
-            _ => return None,
-        };
-        dependencies::replace(text, layout, restore)
+        convert_dependencies(tag, text, restore)
     }
+}
+
+/// Returns a step with all its paths converted, or `None` if one of them gets too long.
+fn moved(spec: &ThunkSpec, convert: impl Fn(&str) -> String) -> Option<ThunkSpec> {
+    let path = |path: &AbsPath| convert(path.as_str()).parse::<AbsPath>().ok();
+    let inputs = spec.inputs.iter().map(|(at, input)| Some((path(at)?, input.clone())));
+    let links = spec.symlinks.iter().map(|(at, target)| Some((path(at)?, convert(target))));
+    let mut moved = ThunkSpec {
+        inputs: inputs.collect::<Option<_>>()?,
+        symlinks: links.collect::<Option<_>>()?,
+        directories: spec.directories.iter().map(path).collect::<Option<_>>()?,
+        ..spec.clone()
+    };
+    for output in moved.outputs.values_mut() {
+        output.path = path(&output.path)?;
+    }
+    let function = &mut moved.function;
+    function.executable = path(&function.executable)?;
+    function.working_directory = path(&function.working_directory)?;
+    for text in function.arguments.iter_mut().chain(function.environment.values_mut()) {
+        *text = convert(text);
+    }
+    Some(moved)
+}
+
+/// Converts the paths in the output with this tag, if it is a text with a known layout.
+fn convert_dependencies(tag: &Tag, text: &str, convert: impl Fn(&str) -> String) -> Option<String> {
+    let layout = match tag.as_str().split('.').next()? {
+        DEPENDENCIES => Layout::Gcc,
+        CLANG_DEPENDENCIES => Layout::Clang,
+        // These have no breaks that depend on lengths.
+        RUST_DEPENDENCIES | PREPROCESSED | MODULE_DEPENDENCIES => return Some(convert(text)),
+        _ => return None,
+    };
+    dependencies::replace(text, layout, convert)
 }
 
 /// Returns true if [`Relocation::restore_dependencies`] converts the output with this tag.

@@ -9,7 +9,7 @@ fn relocation(root: &str) -> Relocation {
 }
 
 /// A compile of `src/a.c` in a project at `root`.
-fn compile(root: &str, arguments: &str) -> Thunk {
+pub(super) fn compile(root: &str, arguments: &str) -> Thunk {
     let path = |text: &str| text.parse::<AbsPath>().unwrap();
     let arguments = arguments.replace("ROOT", root);
     Thunk::try_from(ThunkSpec {

@@ -104,6 +104,8 @@ pub(super) fn add(
             path => ask_compiler(context, words, call, path, query),
         })?;
     }
+    let separate = context.view.regular_files.iter().filter(|(_, it)| !it.groupable);
+    context.separate_texts = separate.map(|(path, _)| path.clone()).collect();
     Ok(())
 }
 
@@ -135,6 +137,7 @@ pub(super) fn directories(context: &mut Context<'_>, list: &[String]) -> Vec<cra
     let find = |path: &String| {
         let (found, is_absolute) = (context.directory(path), context.is_moving(path));
         context.file_name_uses.has_moving_paths |= is_absolute;
+        context.has_relative_paths |= found.is_some() && !path.starts_with('/');
         context.absolute_directories.extend(found.filter(|_| is_absolute));
         found
     };
