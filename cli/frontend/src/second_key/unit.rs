@@ -24,8 +24,8 @@ const COLOURS: &str = "-fdiagnostics-color -fdiagnostics-color=always -fdiagnost
 const COLOURS_OF_CLANG: &str = "-fansi-escape-codes -fcolor-diagnostics -fno-color-diagnostics";
 
 /// Beginnings of options with which a compiler reads or keeps more than the essence of its texts.
-const READING: &str = "-C -Xclang -Xpreprocessor -ansi -d -fborland -fcomment -fdebug-macro -fdirectives-only -fms \
-                       -fparse-all-comments -fpreprocessed -gembed-source -mllvm";
+const READING: &str = "-C -Xclang -Xpreprocessor -ansi -d -emit- -fborland -fcomment -fcoverage -fdebug-macro \
+                       -fdirectives-only -fms -fparse-all-comments -fpreprocessed -gembed-source -mllvm";
 
 /// Names by which code can learn the path of its file.
 const NAMING_FILE: &str = "__FILE__ __BASE_FILE__ __builtin_FILE __builtin_source_location __PRETTY_FUNCTION__ __FUNCSIG__";

@@ -7,10 +7,10 @@ use mesh_tests::{MeshHome, Random, rounds, skip};
 use crate::cache::Checkouts;
 
 /// Lines of the header and of the source. Each `@` takes one of [`COMMENTS`], and each `%` one of [`DEFINITIONS`].
-const HEADER: &str = "@\n#ifndef COMMON\n#define COMMON\n%\n#define JOIN(a, b) a##b\n@\n%\n\
+const HEADER: &str = "@\n#ifndef COMMON\n#define COMMON\n%\n#define JOIN(a, b) a##b\n#define DECLARE(a) int a(int x) { return x + 1; }\n@\n%\n\
                       #ifndef USED\n#define USED 0\n#endif\n#ifndef PASTED\n#define PASTED 0\n#endif\n\
                       static inline int twice(int x) { @\n  return 2 * x; }\n#endif\n@\n";
-const SOURCE: &str = "#include \"common.h\" @\n#include \"made.h\"\nint g(int);\nint f(int x) {\n\
+const SOURCE: &str = "#include \"common.h\" @\n#include \"made.h\"\nint g(int);\nDECLARE(h)\nint f(int x) {\n\
                       \x20 switch (x) {\n  case 1: g(1); @\n  case 2: g(USED);\n  }\n  if (x)\n    g(2);\n@\n  g(3);\n\
                       \x20 return twice(JOIN(PAS, TED)) + __LINE__ + MADE;\n}\n@\n";
 
@@ -146,12 +146,15 @@ fn equals_plain(compiler: &str, more_options: &[&str]) {
 
 #[test]
 fn with_gcc() {
-    equals_plain("gcc", &["-Wtraditional", "-Wc90-c99-compat"]);
+    equals_plain("gcc", &["-Wtraditional", "-Wc90-c99-compat", "-fprofile-arcs -frandom-seed=1"]);
 }
 
 #[test]
 fn with_clang() {
     if skip::has_program("clang") {
-        equals_plain("clang", &["-Wdocumentation", "-g -gdwarf-5"]);
+        equals_plain(
+            "clang",
+            &["-Wdocumentation", "-g -gdwarf-5", "-fprofile-instr-generate -fcoverage-mapping"],
+        );
     }
 }

@@ -31,6 +31,7 @@ impl Compile<'_> {
             && kind.diagnostics(call).is_some()
             && !(call.link_time || context.has_relative_paths || context.asks_in_directory)
             && !environment.contains_key("PWD")
+            && !location::uses_directory(call, words, true)
             && !words
                 .iter()
                 .any(|it| it.contains("-prefix-map") || it.contains("-compilation-dir"))
@@ -63,7 +64,9 @@ impl Compile<'_> {
         let (&Self { compiler, kind, call, words }, view) = (self, &context.view);
         let is_usual = !call.records
             && call.precompiled.is_none()
+            // Specs can add any option.
             && call.specs.is_empty()
+            && (kind == CompilerKind::Clang || context.configuration_files.is_empty())
             && context.call.input.is_none()
             && view.trees.is_empty();
         let (root, source) = (view.root().filter(|_| is_usual)?, call.sources.first()?);
