@@ -33,7 +33,6 @@ mod plan;
 mod reason;
 mod released;
 mod scan;
-mod second_key;
 mod tool;
 mod toolchain;
 mod turns;
@@ -46,6 +45,7 @@ use mesh_protocol::thunk::Thunk;
 
 pub use command::{CommandError, CommandLine, ImageRoot, PlannedCommand, UndeclaredPath};
 pub use context::projects::{PROJECT_FILE, VERSION_CONTROL, other_project_at_or_below};
+pub use context::second_key::KeyParts;
 use context::{Caches, Context, HeaderDiscovery};
 pub use diagnostics::{DiagnosticFormat, StaleObject, TerminalInfo};
 pub use model::width_argument;
@@ -59,7 +59,6 @@ pub use plan::{
 use reason::FrontendError;
 pub use reason::LocalReason;
 pub use released::Preprocessing;
-pub use second_key::KeyParts;
 pub use tool::{Tool, first_by_name, is_executable, plain_path, tool_names_in, tools_in};
 pub use toolchain::closure::likely_libraries;
 pub use toolchain::elf::{libraries_of, loaded_length, loader_of, uses_origin};

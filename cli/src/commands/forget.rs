@@ -91,7 +91,7 @@ fn forget_steps(
     let made = queue.iter().filter_map(|thunk| RunMark::of(&store.find_recorded(*thunk).ok()??));
     let runs = BTreeSet::from_iter(made);
     // A second key would lead to the same run under the name of its relocated variant.
-    store.forget_runs(&runs)?;
+    mesh_node::records::forget_runs(store, &runs)?;
     let runs = runs.into_iter().take(limits::WITHDRAWN_KEPT).collect();
     while let Some(next) = queue.pop() {
         if forgotten.insert(next) {

@@ -171,7 +171,12 @@ impl DriverLoop {
             self.gate.on_result(name, outputs);
             if self.second_keys.on_result(name) {
                 // The sample has confirmed the result that was found, which therefore counts as reused.
-                return self.apply(Input::ExternalResult(name, Arc::clone(outputs)));
+                self.apply(Input::ExternalResult(name, Arc::clone(outputs)));
+                for (name, outputs) in self.second_keys.find_again() {
+                    self.gate.on_result(name, &outputs);
+                    self.apply(Input::ExternalResult(name, outputs));
+                }
+                return;
             }
         }
         self.executors.settle(run);

@@ -120,6 +120,14 @@ impl SecondKeys {
         .map(|own| Arc::new(own.outputs))
     }
 
+    /// Returns the outputs of the samples that need not run any more. A build may have made all its steps samples before
+    /// the first has ended.
+    pub(super) fn find_again(&mut self) -> Vec<(ThunkName, Outputs)> {
+        let samples = self.open.iter().filter(|(_, it)| it.sample.is_some() && !it.has_confirmed);
+        let names = Vec::from_iter(samples.map(|(name, _)| *name));
+        names.into_iter().filter_map(|name| Some((name, self.find(name)?))).collect()
+    }
+
     /// Files the result of a run under its key. Returns true if the run was a sample, with the expected result.
     pub(super) fn on_result(&mut self, name: ThunkName) -> bool {
         let (store, Some(open)) = (&self.store, self.open.get_mut(&name)) else { return false };
@@ -238,16 +246,31 @@ mod tests {
         keys.close(thunk, thunk)
     }
 
+    /// Returns the keys of a new store with twenty results of the first toolchain.
+    fn with_results(directory: &std::path::Path) -> SecondKeys {
+        let mut keys =
+            SecondKeys::new(Store::open(StoreOptions::new(directory.join("store"))).unwrap());
+        for source in 0..20 {
+            let name = open(&mut keys, source, 1);
+            assert!(keys.find(name).is_none() && !run(&mut keys, name, b"object"));
+        }
+        keys
+    }
+
+    #[test]
+    fn the_first_equal_sample_spares_those_that_wait() {
+        let directory = tempfile::tempdir().unwrap();
+        let keys = &mut with_results(directory.path());
+        let names = Vec::from_iter((0..20).map(|source| open(keys, source, 2)));
+        assert!(names.iter().all(|it| keys.find(*it).is_none()) && keys.find_again().is_empty());
+        assert!(run(keys, names[0], b"object"));
+        assert!(keys.find_again().len() >= 17);
+    }
+
     #[test]
     fn one_different_sample_ends_the_sharing_of_two_toolchains() {
         let directory = tempfile::tempdir().unwrap();
-        let keys = &mut SecondKeys::new(
-            Store::open(StoreOptions::new(directory.path().join("store"))).unwrap(),
-        );
-        for source in 0..20 {
-            let name = open(keys, source, 1);
-            assert!(keys.find(name).is_none() && !run(keys, name, b"object"));
-        }
+        let keys = &mut with_results(directory.path());
         let hits = |keys: &mut SecondKeys, sources: std::ops::Range<u8>| {
             sources
                 .filter(|it| {

@@ -49,7 +49,7 @@ use mesh_store::{Store, StoreError};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::copies::{COPIES_FILE, CopyCounts, has_copies_of_others};
+pub use self::copies::{COPIES_FILE, CopyCounts, forget_runs, has_copies_of_others};
 pub use self::fetch::FetchedReduction;
 pub(crate) use self::known::Acceptance;
 use self::known::Known;

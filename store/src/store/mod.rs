@@ -6,7 +6,7 @@ pub(crate) mod notice;
 pub(crate) mod options;
 mod recent_puts;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,6 @@ use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::thunk::Reduction;
-use mesh_protocol::wire::copies::RunMark;
 
 use self::layout::Layout;
 use self::notice::Notices;
@@ -338,15 +337,6 @@ impl Store {
     /// Revokes the reduction of a thunk. A later one is valid again.
     pub fn forget(&self, thunk: ThunkName) -> Result<(), StoreError> {
         self.append(Kind::Forget, thunk.digest(), &[])
-    }
-
-    /// Revokes the results of these runs under all their names.
-    pub fn forget_runs(&self, runs: &BTreeSet<RunMark>) -> Result<(), StoreError> {
-        let mut thunks = Vec::new();
-        self.for_each_reduction(&mut |it| {
-            thunks.extend(RunMark::of(&it).filter(|run| runs.contains(run)).map(|_| it.thunk));
-        })?;
-        thunks.into_iter().try_for_each(|thunk| self.forget(thunk))
     }
 
     /// Protects an object, and everything reachable from it, from garbage collection. Inputs and

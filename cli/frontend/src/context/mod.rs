@@ -5,6 +5,7 @@ mod embedded;
 mod installations;
 pub(crate) mod layout;
 pub(crate) mod projects;
+pub(crate) mod second_key;
 mod secrets;
 pub(crate) mod texts;
 
@@ -20,6 +21,8 @@ use mesh_protocol::disclosure::Rule;
 use mesh_protocol::name::{Tag, ValueName};
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{Function, Limits, Output, Platform, Source, Thunk, ThunkSpec};
+use second_key::KeyParts;
+use second_key::unit::Essences;
 
 use crate::call::location::FileNameUses;
 use crate::diagnostics::DiagnosticFormat;
@@ -31,8 +34,6 @@ use crate::path_binding::{PathBinding, PathMapping, PathUse};
 use crate::plan::{Call, FileSource, Files, PlannedOutput, PlannedThunk, Settings};
 use crate::reason::{LocalReason, PlanResult, check_process_file, is_of_sandbox};
 use crate::scan::evaluation::dialect::Dialects;
-use crate::second_key::KeyParts;
-use crate::second_key::unit::Essences;
 use crate::tool::is_program;
 use crate::toolchain::closure::{Closure, Closures, Roots};
 use crate::toolchain::debug_format::DebugFormats;

@@ -83,6 +83,8 @@ pub(crate) struct Directives {
     pub(crate) assembler: Vec<AsmFile>,
     /// Files that `#line` names. The compiler shows their lines in messages.
     pub(crate) line_files: BTreeSet<Box<str>>,
+    /// True if a `#line` may take the name of its file from a macro.
+    pub(crate) has_computed_line: bool,
     /// `__DATE__` or `__TIME__`, if the file has one, or half of one, outside comments and strings.
     pub(crate) clock: Option<&'static str>,
     /// True if the file has `__DATE__`, `__TIME__`, or a part of them that `##` may complete.
@@ -526,7 +528,7 @@ impl<'a> Lexer<'a> {
             b"error" | b"warning" | b"ident" => return self.rest_of_line(),
             b"line" => {
                 self.blanks();
-                self.word();
+                self.found.has_computed_line |= !self.word().iter().all(u8::is_ascii_digit);
                 return self.line_file();
             }
             // The preprocessor writes `# 1 "x.h"`.
@@ -548,6 +550,8 @@ impl<'a> Lexer<'a> {
     /// Reads the file of a `#line`, after the number.
     fn line_file(&mut self) {
         self.blanks();
+        self.found.has_computed_line |=
+            !matches!(self.bytes.get(self.at), Some(b'"' | b'\n' | b'\r') | None);
         if self.bytes.get(self.at) == Some(&b'"')
             && let Operand::Quote(name) = self.operand()
             && !name.starts_with('<')

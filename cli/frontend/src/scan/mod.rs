@@ -197,6 +197,8 @@ struct Findings {
     with_timestamp: Option<String>,
     has_typographic_quotes: bool,
     has_precompiled: bool,
+    /// True if a `#line` may name a file by a relative path.
+    has_relative_line: bool,
     /// True if the compiler has answered a [`Query`], for which it has made look-ups of its own.
     is_from_compiler: bool,
     /// See [`duplicates`].
@@ -208,6 +210,8 @@ impl Findings {
     fn add_mentions(&mut self, real: &str, text: &Directives, root: Option<&str>) {
         self.has_typographic_quotes |= text.has_typographic_quotes;
         self.names_clock |= text.names_clock;
+        self.has_relative_line |=
+            text.has_computed_line || text.line_files.iter().any(|it| !it.starts_with('/'));
         self.names_other_file |= text.names_other_file;
         if let Some(name) = text.clock {
             self.used |= BuiltIns::CLOCK;
@@ -241,6 +245,7 @@ impl Findings {
             evaluation::dialect::check_fixed_time(context)?;
         }
         context.names_clock |= self.names_clock;
+        context.has_relative_paths |= self.has_relative_line;
         context.has_typographic_quotes |= self.has_typographic_quotes;
         context.file_name_uses.is_named |= uses(BuiltIns::PATHS);
         context.file_name_uses.is_in_types |= uses(BuiltIns::FUNCTION);

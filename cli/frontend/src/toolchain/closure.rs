@@ -17,10 +17,10 @@ use mesh_protocol::tree::Leaf;
 use parking_lot::Mutex;
 
 use super::elf::{self, Needs};
+use super::general_libraries::{self, Part};
 use super::prefix::Prefixes;
 use crate::plan::Files;
 use crate::reason::{LocalReason, PlanResult};
-use crate::second_key::libraries::{self, Part};
 use crate::view::View;
 use crate::view::identity::FileStamp;
 use crate::view::listing::DirectoryCache;
@@ -94,7 +94,7 @@ impl Closure {
         }
     }
 
-    /// Returns the real paths of its [general libraries](libraries).
+    /// Returns the real paths of its [general libraries](general_libraries).
     pub(crate) fn general_libraries(&self) -> impl Iterator<Item = &str> {
         self.general.iter().map(|(path, ..)| path.as_str())
     }
@@ -104,7 +104,7 @@ impl Closure {
         self.general_names.get_or_init(|| {
             let with_code = self.general.iter().filter(|(.., part)| *part == Part::Code);
             let code = with_code.map(|(path, name, _)| {
-                libraries::code_of(path, *name).unwrap_or(name.digest()).sha256
+                general_libraries::code_of(path, *name).unwrap_or(name.digest()).sha256
             });
             let code = Vec::from_iter(code.flatten());
             let name = |rest: &Digest| Digest::of(&[&rest.sha256[..], &code].concat());
@@ -358,7 +358,8 @@ impl<'a> Builder<'a> {
             };
             leaves.push((&path[1..], Leaf::File { name, executable: view_file.file.executable }));
             entries.insert(path.to_string(), None);
-            let part = Some(libraries::part_of(path)).filter(|it| *it != Part::Content);
+            let part = Some(general_libraries::part_of(path, loader_directories()))
+                .filter(|it| *it != Part::Content);
             general.extend(part.map(|part| (path.to_string(), name, part)));
         }
         for (path, target) in &self.view.links {
@@ -418,7 +419,10 @@ impl<'a> Builder<'a> {
 /// Returns a digest of the leaves of a toolchain, in which general libraries count by their paths alone.
 fn without_general(leaves: &[(&str, Leaf<'_>)]) -> Digest {
     let describe = |(path, leaf): &(&str, Leaf<'_>)| match leaf {
-        Leaf::File { .. } if libraries::part_of(&format!("/{path}")) != Part::Content => {
+        Leaf::File { .. }
+            if general_libraries::part_of(&format!("/{path}"), loader_directories())
+                != Part::Content =>
+        {
             format!("{path}\0library\0")
         }
         Leaf::File { name, executable } => format!("{path}\0file {name} {executable}\0"),

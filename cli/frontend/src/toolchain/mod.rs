@@ -3,6 +3,7 @@
 pub(crate) mod closure;
 pub(crate) mod debug_format;
 pub(crate) mod elf;
+mod general_libraries;
 pub(crate) mod native;
 mod packaged;
 pub(crate) mod prefix;

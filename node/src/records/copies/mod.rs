@@ -132,7 +132,7 @@ impl Copies {
         if runs.is_empty() {
             return Ok(());
         }
-        store.forget_runs(&runs.iter().map(|(run, _)| *run).collect())?;
+        forget_runs(store, &runs.iter().map(|(run, _)| *run).collect())?;
         // Last, so that the next greeting repeats what has failed.
         runs.into_iter().try_for_each(|(run, at_s)| self.ledger.lock().withdraw(run, at_s))?;
         self.tell(|news| news.has_withdrawals = true);
@@ -222,6 +222,15 @@ impl Copies {
             change(expected);
         }
     }
+}
+
+/// Revokes the results of these runs in a memo, under all their names.
+pub fn forget_runs(store: &Store, runs: &BTreeSet<RunMark>) -> Result<(), StoreError> {
+    let mut thunks = Vec::new();
+    store.for_each_reduction(&mut |it| {
+        thunks.extend(RunMark::of(&it).filter(|run| runs.contains(run)).map(|_| it.thunk));
+    })?;
+    thunks.into_iter().try_for_each(|thunk| store.forget(thunk))
 }
 
 impl RecordsState {

@@ -22,9 +22,14 @@ fn header(revision: &str) -> [(&str, String); 1] {
 fn comments_unused_macros_and_colours_are_no_reason_to_compile() {
     let (user, checkouts) = (MeshHome::new(), Checkouts::new());
     assert_eq!(checkouts.build_units(&user, "p", 2), (2, 0));
-    let build = |flags: &str| checkouts.counts(&user, "p", &format!("{MAKE} -B CFLAGS='{flags}'"));
+    // GCC then gets the tables of the locale as inputs.
+    let build = |flags: &str| {
+        checkouts.counts(&user, "p", &format!("LANG=C.UTF-8 {MAKE} -B CFLAGS='{flags}'"))
+    };
+    build("");
     checkouts.write("p", header("1a"));
-    let predicted = checkouts.said(&user, "p", "mesh explain --json -- cc -c -o u0.o u0.c");
+    let predicted =
+        checkouts.said(&user, "p", "LANG=C.UTF-8 mesh explain --json -- cc -c -o u0.o u0.c");
     assert!(predicted.contains("\"outcome\":\"reuse\""), "{predicted}");
     assert_eq!(build("-DUNUSED=1 -fdiagnostics-color=never"), (0, 2));
     checkouts.write("p", [("u0.c", "#include \"common.h\"\nchar *u0 = REVISION;\n")]);
@@ -85,6 +90,8 @@ fn the_name_of_a_build_directory_counts_only_where_it_reaches_the_object() {
     assert!(strings.contains(checkouts.path("p/u0.c").to_str().unwrap()), "{strings}");
     // A debugger needs the directory for a relative path, and for a file in it that has code.
     assert_eq!((build("build", "-g -I."), build("other", "-g -I.")), ((2, 0), (2, 0)));
+    checkouts.write("p", [("in.h", "#define VALUE 1\n#define NAME \"in.y\"\n#line 1 NAME\n")]);
+    assert_eq!((build("build", "-g"), build("other", "-g")), ((2, 0), (2, 0)));
     checkouts.write("p", [("in.h", "enum { VALUE = 1 };\n")]);
     assert_eq!((build("build", "-g"), build("other", "-g")), ((2, 0), (2, 0)));
     checkouts.write("p", [("in.h", made)]);

@@ -29,6 +29,8 @@ pub(super) fn add(
     words: &[String],
     has_specs: bool,
 ) -> PlanResult<()> {
+    // Such as the tables of a locale.
+    let earlier = Vec::from_iter(context.view.regular_files.keys().cloned());
     let added = match has_specs {
         true => specs::preprocessor_options(context, compiler, call, words)?,
         false => specs::Added::default(),
@@ -104,7 +106,11 @@ pub(super) fn add(
             path => ask_compiler(context, words, call, path, query),
         })?;
     }
-    let separate = context.view.regular_files.iter().filter(|(_, it)| !it.groupable);
+    let separate = context
+        .view
+        .regular_files
+        .iter()
+        .filter(|(path, it)| !it.groupable && !earlier.contains(path));
     context.separate_texts = separate.map(|(path, _)| path.clone()).collect();
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Collects what the [second key](crate::second_key) of a compile needs.
+//! Collects what the [second key](crate::context::second_key) of a compile needs.
 
 use std::collections::BTreeMap;
 
@@ -9,9 +9,9 @@ use super::path_dependence::Compile;
 use crate::call::location;
 use crate::call::options::Language;
 use crate::context::Context;
+use crate::context::second_key::unit::{Role, Unit, UnitFile};
 use crate::own_paths::NEUTRAL_ROOT;
 use crate::scan::search::{self, SearchLanguage};
-use crate::second_key::unit::{Role, Unit, UnitFile};
 use crate::view::is_below;
 
 impl Compile<'_> {

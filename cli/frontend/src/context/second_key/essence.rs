@@ -147,7 +147,7 @@ pub(super) fn words(text: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 fn has_reading_pragma(line: &[u8]) -> bool {
     memmem::find(line, b"\"-W").is_some_and(|at| {
-        reads_all(&line[at + 1..]) && !words(&line[..at]).last().is_some_and(|it| it == b"ignored")
+        reads_all(&line[at + 1..]) && words(&line[..at]).last().is_none_or(|it| it != b"ignored")
     })
 }
 

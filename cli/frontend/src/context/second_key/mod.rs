@@ -3,7 +3,6 @@
 //! A plan only collects the [`KeyParts`]. Files are read afterwards, and only for a step without a known result.
 
 mod essence;
-pub(crate) mod libraries;
 pub(crate) mod unit;
 
 use std::sync::Arc;

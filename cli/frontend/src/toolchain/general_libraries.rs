@@ -3,8 +3,6 @@
 use mesh_protocol::name::{Digest, Hasher, ValueName};
 use object::{Object as _, ObjectSection as _, SectionFlags, SectionKind};
 
-use crate::toolchain::closure::loader_directories;
-
 /// Names of these libraries before `.so`, without a version.
 const GENERAL: &str = "ld-linux-aarch ld-linux-x libbsd libc libdl libedit libffi libgcc_s libicudata libicuuc \
                        libjansson liblzma libmd libpthread librt libstdc++ libtinfo libutil libxml libz libzstd";
@@ -22,15 +20,14 @@ pub(crate) enum Part {
     Content,
 }
 
-pub(crate) fn part_of(path: &str) -> Part {
+/// `system` are the default directories of the loader.
+pub(crate) fn part_of<'a>(path: &str, mut system: impl Iterator<Item = &'a str>) -> Part {
     let (directory, file) = path.rsplit_once('/').unwrap_or_default();
     let name = file.split_once(".so").map_or("", |it| it.0);
     let name = name.trim_end_matches(|it: char| it.is_ascii_digit() || "-.".contains(it));
     match name {
         // The name of this solver ends with a digit.
-        _ if !loader_directories().any(|it| it == directory) || file.starts_with("libz3") => {
-            Part::Content
-        }
+        _ if !system.any(|it| it == directory) || file.starts_with("libz3") => Part::Content,
         MATHEMATICS => Part::Code,
         _ if GENERAL.split(' ').any(|it| it == name) => Part::Path,
         _ => Part::Content,
@@ -67,7 +64,7 @@ mod tests {
             ("/usr/lib/libc.a", Part::Content),
             ("/opt/sdk/lib/libz.so.1", Part::Content),
         ] {
-            assert_eq!(part_of(path), wanted, "{path}");
+            assert_eq!(part_of(path, ["/usr/lib", "/usr/lib64"].into_iter()), wanted, "{path}");
         }
     }
 }
