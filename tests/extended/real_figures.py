@@ -50,7 +50,7 @@ REUSE = {
     "local calls": lambda it: it.first_report()["local_count"],
     "path-bound": lambda it: sum(it.first_report()["path_bound"].values()),
     "run in a second build": lambda it: it.report("warm")["executed"],
-    "after a comment in a header": lambda it: it.report("cold.commented")["executed"],
+    "after an #undef in a header": lambda it: it.report("cold.undefined")["executed"],
     "at another path": lambda it: it.report("copy")["executed"],
     "with `--map-paths`": lambda it: it.report("mapped.copy")["executed"],
 }

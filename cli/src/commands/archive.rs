@@ -12,6 +12,7 @@ use mesh_protocol::codec::Message as _;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::records::is_name_of_results;
+use mesh_protocol::relocation::is_second_key;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::wire::copies::RunMark;
 use mesh_store::Store;
@@ -61,10 +62,16 @@ fn choose(store: &Store, bytes_max: u64) -> Result<(Vec<Saved>, BTreeSet<RunMark
         let is_of_thunk = !is_name_of_results(it.thunk) && !is_of_command(&it);
         all.extend(used.filter(|_| is_shared && is_of_thunk).map(|used| (used, it)));
     })?;
-    all.sort_by_key(|(used, _)| std::cmp::Reverse(*used));
+    // A second key is of no use without its result.
+    all.sort_by_key(|(used, it)| (is_second_key(it.thunk), std::cmp::Reverse(*used)));
     let (mut chosen, mut known, mut left_out) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     let mut room = bytes_max.saturating_sub(2 * ENTRY_BYTES);
+    let mut runs = BTreeSet::new();
     for (_, result) in all {
+        let is_key = is_second_key(result.thunk);
+        if is_key && !runs.contains(&RunMark::of(&result)) {
+            continue;
+        }
         let mut objects = store.reachable_objects(result.values().map(Digest::from).collect())?;
         objects.retain(|object| !known.contains(object));
         let Ok(reduction) = result.encode() else { continue };
@@ -73,11 +80,12 @@ fn choose(store: &Store, bytes_max: u64) -> Result<(Vec<Saved>, BTreeSet<RunMark
         match room.checked_sub(lengths.map(|length| length + length / 100 + ENTRY_BYTES).sum()) {
             Some(left) if objects.iter().all(|it| store.open_checked(*it).is_ok()) => {
                 room = left;
+                runs.insert(RunMark::of(&result));
                 known.extend(objects.iter().copied());
                 chosen.push(Saved { reduction, run: RunMark::of(&result), objects });
             }
-            Some(_) => {}
-            None => left_out.extend(RunMark::of(&result)),
+            None if !is_key => left_out.extend(RunMark::of(&result)),
+            _ => {}
         }
     }
     Ok((chosen, left_out))

@@ -95,11 +95,13 @@ fn lua(mode: BuildMode) {
     let changed = project.build(mode.with(&mesh), LUA).ok();
     assert_eq!(changed.report().executed, expected, "{}", changed.report().json);
 
-    // After a change of a comment, the compiler makes the same object. The results of the archive, which
-    // contains it already, and of the links are therefore in the memo.
-    project.edit("echo '/* nothing new */' >> src/lcorolib.c");
-    let commented = project.build(mode.with(&mesh), LUA).ok();
-    assert_eq!(commented.report().executed, 1, "{}", commented.report().json);
+    // After a directive without effect, the compiler makes the same object. The results of the archive, which
+    // contains it already, and of the links are therefore in the memo. A comment needs no compile either.
+    for (line, steps) in [("#undef NOTHING_NEW", 1), ("/* nothing new */", 0)] {
+        project.edit(&format!("echo '{line}' >> src/lcorolib.c"));
+        let built = project.build(mode.with(&mesh), LUA).ok();
+        assert_eq!(built.report().executed, steps, "{}", built.report().json);
+    }
 }
 
 #[test]

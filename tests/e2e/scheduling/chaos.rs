@@ -12,7 +12,7 @@ const ROUNDS: u64 = 1;
 
 /// Returns the build command of a round. The thunks of each round differ, so that none is in the memo.
 fn goal(round: u64) -> String {
-    format!("make linux MYCFLAGS=-DROUND={round}")
+    format!("make linux MYCFLAGS=-frandom-seed={round}")
 }
 
 /// Builds on other members, and applies the faults of `chaos` meanwhile.

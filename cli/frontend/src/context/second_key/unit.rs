@@ -100,8 +100,9 @@ impl Unit {
             optional.extend(text.definitions.iter().map(|it| (it, role == Role::Header)));
         }
         uses.complete(optional);
+        let has_reading_word = READING_WORDS.split(' ').any(|it| uses.has(it.as_bytes()));
         // clang has a hash of each file in its debug information.
-        let is_exact = is_read || self.is_clang && self.debugs || uses.reaches_any(READING_WORDS);
+        let is_exact = is_read || self.is_clang && self.debugs || has_reading_word;
         options.colours.iter().for_each(|at| key.omit(*at));
         for (places, text) in options.definitions.iter().filter(|_| !is_exact) {
             if matches!(&text.definitions[..], [one] if !uses.has(&one.name)) && !text.has_code {
