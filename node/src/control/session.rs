@@ -110,8 +110,8 @@ impl BuildSession {
     pub async fn open_for(home: &Path, audience: &Audience) -> Result<Option<Self>, AskError> {
         let chosen = || Box::new(audience.clone());
         let is_choosy = audience.has_lists() || audience.has_volunteers;
-        // The latest request first.
         let sharing = Request::BuildSharing(chosen(), audience.builders.clone());
+        // The latest request first.
         match connect(home, &Extended::new(sharing.clone())).await {
             Ok(stream) => return Ok(stream.map(|stream| Self::over(stream, &sharing, true))),
             Err(OpenError::UnknownRequest) => {}

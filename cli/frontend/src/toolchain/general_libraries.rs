@@ -15,7 +15,7 @@ const MATHEMATICS: &str = "libm";
 pub(crate) enum Part {
     /// Only its path, which has its version.
     Path,
-    /// What the loader maps of it, except for notes.
+    /// The sections that the loader maps, except for notes.
     Code,
     Content,
 }

@@ -31,7 +31,7 @@ pub fn is_second_key(name: ThunkName) -> bool {
     name.digest().length == KEY_LENGTH
 }
 
-/// What the second key of a step leaves out.
+/// The parts of a step that its second key leaves out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SecondKey {
     /// Toolchains, each with the name that it has without the contents of its general libraries.
@@ -119,7 +119,7 @@ impl Message for Origin {
     const FORMAT: Format = Format { magic: *b"\x89MORIGN\x01", bytes_max: 8192 };
 }
 
-/// What samples have shown about two toolchains.
+/// Outcome of the samples that have compared two toolchains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Agreement {

@@ -14,7 +14,7 @@ use crate::plan::Files;
 use crate::toolchain::closure::Closure;
 use unit::{Essences, Unit};
 
-/// What a plan knows for the second key of its thunk. Only compiles have one.
+/// Findings of a plan for the second key of its thunk. Only compiles have one.
 #[derive(Debug, Default)]
 pub struct KeyParts {
     /// The toolchain, unless the step reads one of its general libraries, or uses it for its output.

@@ -1,4 +1,4 @@
-//! What a second key leaves out of one compile of C or C++: comments, unused macros, colours, and the build directory.
+//! Leaves comments, unused macros, colours and the build directory out of the second key of one compile of C or C++.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
