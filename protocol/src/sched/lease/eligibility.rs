@@ -51,7 +51,7 @@ impl fmt::Display for WaitReason {
 pub(super) fn eligible(s: &Schedule, task: &Task, to: &Claimant) -> Result<(), WaitReason> {
     admitted(s, task, to)?;
     let is_barred = match &task.unconfirmed {
-        Some(first) => first.is_open && first.peer == to.peer,
+        Some(first) => first.is_open && (first.peer == to.peer || is_repeated_here(s, task, to)),
         None => to.standing.health == Health::Suspect,
     };
     if is_barred || s.record.has_failed(task.name, to.peer) && others(s, task, to).next().is_some()
@@ -68,6 +68,12 @@ pub(super) fn eligible(s: &Schedule, task: &Task, to: &Claimant) -> Result<(), W
         || to.is_own() && s.table.own.yields(task.run, s.table.tasks().len())
         || !s.table.has_devices(task, to);
     if is_busy { Err(WaitReason::Busy) } else { Ok(()) }
+}
+
+/// Returns true if this machine rather than a worker confirms the failure of a task that nobody else would repeat. The
+/// receipt of a failed run has neither its exit status nor its messages and files.
+fn is_repeated_here(s: &Schedule, task: &Task, to: &Claimant) -> bool {
+    task.is_final && !to.is_own() && others(s, task, to).any(Claimant::is_own)
 }
 
 /// The conditions of [`eligible`] that do not pass soon, and do not depend on other claimants.

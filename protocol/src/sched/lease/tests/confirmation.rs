@@ -30,6 +30,22 @@ fn a_final_failure_counts_when_a_second_machine_has_it() {
 }
 
 #[test]
+fn this_machine_confirms_a_final_failure_even_if_another_worker_is_free() {
+    let mut bench = Bench::new();
+    bench.send(Input::Members(2)).send(Input::OwnSlots(1)).ready("keeps this machine busy");
+    let (busy, _) = bench.one();
+    let run = bench.open(1, 1, 0).ready_final("a");
+    let (lease, _) = bench.one();
+    bench.open(2, 1, 0).receipt(1, lease, Err(FailureClass::Program));
+    bench.pass_beside(limits::CONFIRMATION_WAIT.saturating_mul(2), &[1, 2]);
+    assert_eq!((bench.ended(), bench.claimants()), (vec![], vec![]));
+    let granted = bench.send(Input::OwnEnded(busy, Ok(Arc::default()))).granted_leases();
+    let [(ClaimantId::Own, lease, _)] = granted[..] else { panic!("{granted:?}") };
+    bench.send(Input::OwnEnded(lease, Err(Failure::of_program("it fails here too"))));
+    assert_eq!(bench.ended(), [(run, false)]);
+}
+
+#[test]
 fn a_worker_that_is_busy_for_others_confirms_a_failure() {
     let mut bench = Bench::new();
     bench.send(Input::Members(2)).open(1, 1, 0).open(2, 0, 1).ready_final("a");
