@@ -169,7 +169,11 @@ impl DriverLoop {
             && !self.commands.contains_key(&name)
         {
             self.gate.on_result(name, outputs);
-            if self.second_keys.on_result(name) {
+            let is_confirmed = self.second_keys.on_result(name);
+            if let Some(key) = self.second_keys.key_of(name) {
+                [name, key].into_iter().for_each(|entry| self.share(name, entry));
+            }
+            if is_confirmed {
                 // The sample has confirmed the result that was found, which therefore counts as reused.
                 self.apply(Input::ExternalResult(name, Arc::clone(outputs)));
                 for (name, outputs) in self.second_keys.find_again() {
@@ -181,6 +185,13 @@ impl DriverLoop {
         }
         self.executors.settle(run);
         self.apply(Input::Ended(run, end));
+    }
+
+    /// Lets the node attest and copy an entry of the memo that the run of a thunk makes.
+    fn share(&mut self, thunk: ThunkName, entry: ThunkName) {
+        if self.gate.executor(thunk) != Reduction::PRIVATE {
+            self.executors.send(LeasingRequest::Share(entry));
+        }
     }
 
     fn set_slots(&mut self, slots: u32) {
@@ -285,10 +296,9 @@ impl DriverLoop {
                 let command = self.commands.get(&name).copied();
                 // The recorder checks each file of a command.
                 let is_withheld = command.is_none() && !self.gate.admit(name, &thunk);
-                if command.is_none() && self.gate.executor(name) != Reduction::PRIVATE {
-                    for name in [name].into_iter().chain(self.second_keys.key_of(name)) {
-                        self.executors.send(LeasingRequest::Share(name));
-                    }
+                // A second key may still yield the result of another member, which this one must not attest.
+                if command.is_none() && self.second_keys.key_of(name).is_none() {
+                    self.share(name, name);
                 }
                 self.executors.start(run, (name, thunk), level, command, is_withheld);
             }

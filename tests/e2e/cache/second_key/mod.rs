@@ -63,6 +63,20 @@ fn a_colleague_finds_a_result_by_its_second_key_after_its_builder_has_left() {
 }
 
 #[test]
+fn a_member_is_not_the_builder_of_what_it_has_found_by_a_second_key() {
+    let (members, checkouts) = (idle_members(3), Checkouts::new());
+    assert_eq!(checkouts.build_units(members.home(0), "first", 3), (3, 0));
+    for name in ["second", "third"] {
+        checkouts.units(name, 4);
+        checkouts.write(name, header("1a"));
+    }
+    assert_eq!(checkouts.counts(members.home(1), "second", MAKE), (1, 3));
+    wait_until_copied(members.home(1));
+    checkouts.write("third", [(".mesh.toml", "[workers]\nresults-from = [\"n1\"]\n")]);
+    assert_eq!(checkouts.counts(members.home(2), "third", MAKE), (3, 1));
+}
+
+#[test]
 fn the_name_of_a_build_directory_counts_only_where_it_reaches_the_object() {
     if !skip::has_program("cmake") || !skip::has_program("ninja") {
         return;
