@@ -59,8 +59,10 @@ pub use plan::{
 use reason::FrontendError;
 pub use reason::LocalReason;
 pub use released::Preprocessing;
-pub use tool::{Tool, first_by_name, is_executable, plain_path, tool_names_in, tools_in};
-pub use toolchain::closure::likely_libraries;
+pub use tool::{
+    Tool, first_by_name, is_executable, is_linter, plain_path, tool_names_in, tools_in,
+};
+pub use toolchain::closure::{is_general_library, likely_libraries};
 pub use toolchain::elf::{libraries_of, loaded_length, loader_of, uses_origin};
 pub use view::identity::Inode;
 pub use view::store_files::{StoreFiles, regular_file};

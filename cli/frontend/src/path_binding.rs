@@ -149,6 +149,9 @@ pub enum PathBinding {
     /// The code of a crate may read the path of one of its sources.
     #[error("file!() or Location::caller()")]
     RustFileName,
+    /// A filter or a check of clang-tidy looks at whole paths.
+    #[error("a filter or a check of clang-tidy that uses paths")]
+    Linter,
 }
 
 /// Change with which other copies of a project can use a result. Its text is the advice.

@@ -78,6 +78,11 @@ pub trait Files: Send + Sync {
 
     /// Returns the thunk with this name, whose output a placeholder represents.
     fn thunk(&self, name: ThunkName) -> Option<Thunk>;
+
+    /// Returns an output of a thunk whose result is known, and in the store.
+    fn output(&self, _thunk: ThunkName, _tag: &Tag) -> Option<ValueName> {
+        None
+    }
 }
 
 /// Reason why a file cannot be read.

@@ -38,9 +38,12 @@ pub enum Tool {
     Yasm,
     /// The Rust compiler, or the driver of clippy, which contains it. Cargo calls them by their paths.
     Rustc,
-    /// `clang-scan-deps`, which lists the C++ modules that a source provides and needs.
+    /// `clang-scan-deps`, which lists the C++ modules that a source provides and needs, or [clang-tidy](is_linter). Both
+    /// take the command of a compile.
     ModuleScanner,
 }
+
+const LINTER: &str = "clang-tidy";
 
 /// Names of the tools, without target and version.
 const NAMES: &[(&str, Tool)] = &[
@@ -54,6 +57,7 @@ const NAMES: &[(&str, Tool)] = &[
     ("c++", Tool::CompilerCxx),
     ("clang++", Tool::CompilerCxx),
     ("clang-scan-deps", Tool::ModuleScanner),
+    (LINTER, Tool::ModuleScanner),
     ("ar", Tool::Archiver),
     ("as", Tool::Assembler),
     ("ld", Tool::Linker),
@@ -102,6 +106,12 @@ impl Tool {
     pub fn is_compiler(self) -> bool {
         matches!(self, Self::CompilerC | Self::CompilerCxx)
     }
+}
+
+/// Returns true if a program has the name of clang-tidy.
+pub fn is_linter(program: &Path) -> bool {
+    let name = program.file_name().and_then(|name| name.to_str());
+    name.is_some_and(|name| strip_version(name) == LINTER)
 }
 
 /// Splits a name into its prefix, which may be empty, and its tool.
@@ -245,6 +255,7 @@ mod tests {
             ("x86_64-linux-gnu-g++-12", Tool::CompilerCxx),
             ("aarch64-linux-gnu-gcc-12.2.0", Tool::CompilerC),
             ("x86_64-conda-linux-gnu-clang-scan-deps-23", Tool::ModuleScanner),
+            ("clang-tidy-14", Tool::ModuleScanner),
             ("avr-gcc-5.4.0", Tool::CompilerC),
             ("llvm-ranlib-14", Tool::Ranlib),
             ("ld.lld-14", Tool::Linker),
@@ -277,7 +288,7 @@ mod tests {
             "objdump",
             "colorgcc",
             "clang-format",
-            "clang-tidy-14",
+            "run-clang-tidy-14",
         ] {
             assert_eq!(Tool::of(name), None, "{name}");
         }

@@ -23,8 +23,19 @@ const DIRECTORIES: &[&str] = &["/usr/bin", "/usr/lib/qt5/bin", "/usr/lib/qt6/lib
 const HELPERS: &[&str] =
     &["cc1", "cc1obj", "cc1objplus", "cc1plus", "collect2", "f951", "ld.mold", "xmllint"];
 
-/// Parts of options whose effect depends on the moment, or on the process of the caller.
-const UNSTEADY: &[&str] = &["-flto", "-ftime-", "-report", "-stats", "-time", "-wrapper", "=uuid"];
+/// Parts of options whose effect depends on the moment, on the process of the caller, or on other calls that edit the same
+/// header.
+const UNSTEADY: &[&str] = &[
+    "-check-profile",
+    "-fix",
+    "-flto",
+    "-ftime-",
+    "-report",
+    "-stats",
+    "-time",
+    "-wrapper",
+    "=uuid",
+];
 
 /// Returns the files of the generators that are installed.
 pub(crate) fn generators() -> impl Iterator<Item = PathBuf> {

@@ -1,5 +1,7 @@
 //! Why the result of another member does not fit.
 
+use mesh_tests::skip;
+
 use super::{Checkouts, idle_members};
 
 #[test]
@@ -36,4 +38,24 @@ fn map_paths_is_named_in_place_of_its_arguments() {
     assert!(said.contains("n1 built without map-paths") && !said.contains("prefix-map"), "{said}");
     let said = checkouts.said(members.home(1), "first", line);
     assert!(said.contains("n0 built with map-paths"), "{said}");
+}
+
+#[test]
+fn explain_names_the_package_that_keeps_two_machines_apart() {
+    if !rustix::process::geteuid().is_root() {
+        return skip::unable("only root can replace a library for one build");
+    }
+    if !skip::has_program("dpkg-query") {
+        return;
+    }
+    let (members, checkouts) = (idle_members(2), Checkouts::new());
+    ["first", "second"].into_iter().for_each(|name| checkouts.units(name, 2));
+    checkouts.said(members.home(1), "first", "mesh make -s; mesh stop");
+    let line = "for own in $(ldd $(gcc -print-prog-name=cc1) | awk '/lib(z|mpfr)[.]so/ { print $3 }'); do
+            other=$(basename $own); cp $own $other; echo 'next patch level' >> $other; echo mount --bind $other $own
+        done > updates
+        unshare --mount --propagation private sh -ec '. ./updates; mesh make -s; mesh explain u0.o'";
+    let said = checkouts.said(members.home(0), "second", line);
+    assert!(said.contains("Compare this package with that of n1: libmpfr6 4."), "{said}");
+    assert!(!said.contains("libz.so") && !said.contains("zlib"), "{said}");
 }

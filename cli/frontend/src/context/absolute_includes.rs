@@ -1,5 +1,5 @@
-//! Files that include others by paths with the root of the project, as those of CMake's unity builds do. A relocated step
-//! has these files with the common root.
+//! Files that include others by paths with the root of the project, as CMake's files for unity builds and precompiled
+//! headers do. A relocated step has these files with the common root.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -21,9 +21,14 @@ pub(super) struct Moved {
 
 impl Context<'_> {
     /// Lets the files of the view move that include these paths. If they cannot, the step is bound to the path of its project.
-    pub(crate) fn move_includes(&mut self, paths: &BTreeSet<String>) {
+    /// The `precompiled` files are no texts.
+    pub(crate) fn move_includes(
+        &mut self,
+        paths: &BTreeSet<String>,
+        precompiled: &BTreeSet<Rc<str>>,
+    ) {
         let Some(first) = paths.first() else { return };
-        let Some(files) = self.moved_includes(paths) else {
+        let Some(files) = self.moved_includes(paths, precompiled) else {
             return self.view.note_content_path(first);
         };
         for (path, content, moved) in files {
@@ -36,11 +41,13 @@ impl Context<'_> {
     fn moved_includes(
         &self,
         paths: &BTreeSet<String>,
+        precompiled: &BTreeSet<Rc<str>>,
     ) -> Option<Vec<(Rc<str>, ValueName, ValueName)>> {
         // Only then has the scan looked for uses of absolute names.
         let root = self.view.root().filter(|_| self.file_name_uses.has_moving_paths)?;
         let (mut files, mut open) = (Vec::new(), paths.clone());
-        for (path, known) in &self.view.regular_files {
+        for (path, known) in self.view.regular_files.iter().filter(|it| !precompiled.contains(it.0))
+        {
             let Source::Value(content) = known.file.source else { return None };
             let cache = &self.caches.texts.moved;
             let moved = self.by_content(cache, path, &known.file, (), |it| moved(it, root)).ok()?;
@@ -59,7 +66,7 @@ impl Context<'_> {
     }
 }
 
-/// Returns `None` unless a text with the root has nothing but includes, blank lines and comments of one line.
+/// Returns `None` unless a text with the root has nothing but directives, blank lines and comments, each within its line.
 fn moved(bytes: &[u8], root: &str) -> Option<Moved> {
     let mut moved = Moved { text: String::new(), paths: Vec::new() };
     if memmem::find(bytes, root.as_bytes()).is_none() {
@@ -77,6 +84,7 @@ fn moved(bytes: &[u8], root: &str) -> Option<Moved> {
             _ if words.contains(root) || words.contains('\\') => return None,
             _ if words.is_empty()
                 || path.is_some()
+                || words.starts_with('#') && !words.contains('"') && !words.contains("/*")
                 || comment.is_some_and(|it| !it.contains("*/")) =>
             {
                 moved.text += line;
@@ -93,13 +101,20 @@ mod tests {
 
     #[test]
     fn only_lists_of_includes_move() {
-        let list = "/* generated */\n\n#include \"/p/a.c\"\n#include \"b.c\"\n";
+        let list = "/* generated */\n\n#pragma GCC system_header\n#ifdef __cplusplus\n#include <map>\n\
+                    #include \"/p/a.c\"\n#include \"b.c\"\n#endif // __cplusplus\n";
         let wanted =
             Moved { text: list.replace("/p", COMMON_ROOT), paths: vec!["/p/a.c".to_owned()] };
         assert_eq!(moved(list.as_bytes(), "/p"), Some(wanted));
-        for other in
-            ["char *a = \"/p\";", "R\"(", "/* /p */", "/* a */ b; /* c */", "#line 1 \"/p/a.y\""]
-        {
+        for other in [
+            "char *a = \"/p\";",
+            "R\"(",
+            "/* /p */",
+            "/* a */ b; /* c */",
+            "#line 1 \"/p/a.y\"",
+            "#if 1 /*",
+            "#define A R\"(",
+        ] {
             assert_eq!(moved(format!("{other}\n{list}").as_bytes(), "/p"), None, "{other}");
         }
     }

@@ -4,6 +4,7 @@ mod absolute_includes;
 mod embedded;
 mod installations;
 pub(crate) mod layout;
+pub(crate) mod precompiled;
 pub(crate) mod projects;
 pub(crate) mod second_key;
 mod secrets;

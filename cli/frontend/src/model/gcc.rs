@@ -9,6 +9,7 @@ pub(crate) mod dependencies;
 mod fortran;
 mod headers;
 mod linking;
+mod linter;
 mod modules;
 mod named_files;
 mod path_dependence;
@@ -44,8 +45,10 @@ use crate::toolchain::closure;
 use crate::toolchain::native::{self, SpelledOut};
 use crate::toolchain::probe::ToolBinary;
 use configuration::Configured;
+use headers::Reader;
 use linking::link;
 pub(super) use linking::link_for;
+pub(super) use linter::plan_lint;
 pub(super) use modules::plan_scan;
 use named_files::{add_read_files, use_header_beside};
 use path_dependence::{Compile, Maps};
@@ -141,7 +144,13 @@ fn plan_with(
     let place = option_test::place_output(&context, &call, &mut words)?;
     add_read_files(&mut context, &call)?;
     let repository = modules::add_mapper(&mut context, kind, &call)?;
-    headers::add(&mut context, &compiler, kind, &call, &words, has_specs)?;
+    headers::add(
+        &mut context,
+        Reader::Compiler { compiler: &compiler, has_specs },
+        kind,
+        &call,
+        &words,
+    )?;
     repository.map_or(Ok(()), |it| modules::check_header_units(&context, &it))?;
     fortran::add_sources(&mut context, &compiler, &call, &words)?;
     let has_plain_quotes = kind == CompilerKind::Gcc
@@ -211,6 +220,7 @@ fn plan_with(
     if class == ToolClass::Compile && !context.names_clock {
         drop_build_time(&mut environment);
     }
+    let origin = call.precompiles.then(|| context.origin_writer()).flatten();
     let mut planned = context.finish(Draft {
         arguments,
         environment,
@@ -218,6 +228,7 @@ fn plan_with(
         diagnostics: kind.diagnostics(&call),
         description,
     })?;
+    origin.and_then(|it| it.write(&planned));
     planned.has_plain_quotes = has_plain_quotes;
     planned.has_manual_links = kind == CompilerKind::Gcc;
     // The files appear in this order: the assembler or linker writes the main output last, and a
@@ -546,18 +557,7 @@ fn clang_installation(
 ) -> PlanResult<()> {
     let arguments = search::query(SearchLanguage::Cxx, &call.search_flags);
     let output = context.prober().ask(compiler, &arguments)?;
-    let selected =
-        output.stderr.lines().find_map(|l| l.strip_prefix("Selected GCC installation: "));
-    if let Some(directory) = selected {
-        for name in ["crtbegin.o", "32/crtbegin.o", "x32/crtbegin.o"] {
-            let path = format!("{directory}/{name}");
-            let Some(found) = context.view.resolve(context.cwd, &path) else { continue };
-            match path.starts_with('/') {
-                true => drop(context.roots.insert(path.into())),
-                false => drop(context.view.add(&found, false)?),
-            }
-        }
-    }
+    add_selected_gcc(context, &output.stderr)?;
     if call.link_flags.iter().any(|flag| flag.starts_with("-fsanitize")) {
         // Lists of functions that the sanitizers ignore. clang uses those that exist.
         let directory = ask_place(context, compiler, call, "-print-resource-dir")?;
@@ -570,6 +570,22 @@ fn clang_installation(
         // Old versions start these even without `-fno-integrated-as`.
         for name in ["as", "objcopy"] {
             program(context, compiler, call, name)?;
+        }
+    }
+    Ok(())
+}
+
+/// Adds the files that mark the installation of GCC which clang has named in its messages for `-v`.
+fn add_selected_gcc(context: &mut Context<'_>, messages: &str) -> PlanResult<()> {
+    let selected = messages.lines().find_map(|l| l.strip_prefix("Selected GCC installation: "));
+    if let Some(directory) = selected {
+        for name in ["crtbegin.o", "32/crtbegin.o", "x32/crtbegin.o"] {
+            let path = format!("{directory}/{name}");
+            let Some(found) = context.view.resolve(context.cwd, &path) else { continue };
+            match path.starts_with('/') {
+                true => drop(context.roots.insert(path.into())),
+                false => drop(context.view.add(&found, false)?),
+            }
         }
     }
     Ok(())

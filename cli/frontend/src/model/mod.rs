@@ -22,7 +22,7 @@ use crate::call::response;
 use crate::context::{Context, Draft};
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
-use crate::tool::Tool;
+use crate::tool::{Tool, is_linter};
 use crate::toolchain::probe::ToolBinary;
 use configure_probe::{check_place, check_probe, check_temporary};
 pub use rustc::width_argument;
@@ -51,6 +51,7 @@ pub(crate) fn plan(tool: Tool, mut context: Context<'_>) -> PlanResult<PlannedTh
         _ if version::is_asked(tool, &words) => version::plan(context, words),
         Tool::CompilerC => gcc::plan(context, &words, false),
         Tool::CompilerCxx => gcc::plan(context, &words, true),
+        Tool::ModuleScanner if is_linter(&context.program) => gcc::plan_lint(context, &words),
         Tool::ModuleScanner => gcc::plan_scan(context, &words),
         Tool::Archiver => ar::plan(context, words),
         Tool::Assembler => r#as::plan(context, words),

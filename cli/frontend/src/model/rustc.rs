@@ -60,7 +60,7 @@ const KEEP_HERE: &[&str] = &[
     "RUST_TARGET_PATH",
 ];
 
-/// Tags of the outputs. That of the dependency file is [`RUST_DEPENDENCIES`].
+/// Tags of the outputs. That of the dependency file is [`RUST_DEPENDENCIES`]. Engines know the first two.
 const METADATA: &str = "metadata";
 const ARCHIVE: &str = "archive";
 const OUT: &str = "out";

@@ -27,6 +27,8 @@ pub(super) enum Role {
     Header,
     /// It is an input of its own.
     Separate,
+    /// It is a precompiled header.
+    Precompiled,
 }
 
 /// A file that a look-up has found.
@@ -85,6 +87,7 @@ pub(super) struct Log {
     lookups: Vec<(Origin, u16, Role)>,
     outcomes: Digest,
     content_paths: BTreeSet<String>,
+    precompiled_path: Option<String>,
 }
 
 /// Performs and records look-ups.
@@ -103,6 +106,8 @@ pub(super) struct Finder<'s> {
     outcomes: Vec<u8>,
     /// The paths in the texts of files that contain the root of the project.
     content_paths: BTreeSet<String>,
+    /// The first such path in a precompiled header.
+    precompiled_path: Option<String>,
 }
 
 impl<'s> Finder<'s> {
@@ -117,6 +122,7 @@ impl<'s> Finder<'s> {
             candidates: HashMap::default(),
             outcomes: Vec::new(),
             content_paths: BTreeSet::new(),
+            precompiled_path: None,
         };
         for directory in [&cwd].into_iter().chain(search.lists().into_iter().flatten()) {
             finder.number_of(*directory);
@@ -141,6 +147,13 @@ impl<'s> Finder<'s> {
     pub(super) fn note_content_path(&mut self, view: &View<'_>, path: &str) {
         if view.names_root(path) {
             self.content_paths.insert(path.to_owned());
+        }
+    }
+
+    /// The same for a path in a precompiled header.
+    pub(super) fn note_precompiled_path(&mut self, view: &View<'_>, path: &str) {
+        if view.names_root(path) {
+            self.precompiled_path.get_or_insert_with(|| path.to_owned());
         }
     }
 
@@ -287,6 +300,7 @@ impl<'s> Finder<'s> {
             lookups: self.lookups.iter().map(|it| (it.origin, it.check(), role(it))).collect(),
             outcomes: Digest::of(&self.outcomes),
             content_paths: self.content_paths.clone(),
+            precompiled_path: self.precompiled_path.clone(),
         }
     }
 
@@ -304,7 +318,7 @@ impl<'s> Finder<'s> {
             };
             lookup.found.iter().for_each(|found| found.use_as(role));
         }
-        self.content_paths = log.content_paths;
+        (self.content_paths, self.precompiled_path) = (log.content_paths, log.precompiled_path);
         Digest::of(&self.outcomes) == log.outcomes
     }
 
@@ -314,19 +328,23 @@ impl<'s> Finder<'s> {
             |it: &Lookup| it.origin == Origin::Directory(0) && !it.name.starts_with('/');
         context.has_relative_paths |=
             self.lookups.iter().any(|it| it.found.is_some() && is_relative(it));
-        let mut separate = 0;
+        let (mut separate, mut precompiled) = (0, BTreeSet::new());
         let found = self.lookups.iter().filter_map(|lookup| lookup.found.as_ref());
         for found in found.filter(|found| found.role.get() != Role::Unused) {
-            let is_header = found.role.get() == Role::Header;
-            if !is_header {
-                context.check_embedded(&found.resolved.real)?;
-                separate += 1;
+            match found.role.get() {
+                Role::Precompiled => _ = precompiled.insert(Rc::clone(&found.resolved.real)),
+                Role::Separate => {
+                    context.check_embedded(&found.resolved.real)?;
+                    separate += 1;
+                }
+                _ => {}
             }
-            context.view.add_known(&found.resolved, &found.file, is_header);
+            context.view.add_known(&found.resolved, &found.file, found.role.get() == Role::Header);
         }
+        context.move_precompiled(&precompiled, self.precompiled_path.as_deref());
         // Besides the source, these are files whose bytes count as they are.
         match unit.syntax == SourceSyntax::C && separate == 1 {
-            true => context.move_includes(&self.content_paths),
+            true => context.move_includes(&self.content_paths, &precompiled),
             false => {
                 self.content_paths.iter().for_each(|path| context.view.note_content_path(path))
             }

@@ -410,7 +410,7 @@ impl Scan<'_, '_, '_> {
 
     fn add_precompiled(&mut self, from: Option<DirId>, name: &str) -> PlanResult<()> {
         for header in precompiled::search(self.view, self.unit, self.finder, from, name)? {
-            header.use_as(Role::Separate);
+            header.use_as(Role::Precompiled);
             self.findings.has_precompiled = true;
             // Its sources may have changed, or be gone.
             self.definitions.are_complete = false;
@@ -419,7 +419,7 @@ impl Scan<'_, '_, '_> {
                 else {
                     continue;
                 };
-                self.finder.note_content_path(self.view, name);
+                self.finder.note_precompiled_path(self.view, name);
                 if !View::is_placeholder(&found.file) {
                     self.enqueue(&found, Role::Header, SourceSyntax::C);
                 }

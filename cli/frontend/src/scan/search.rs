@@ -40,19 +40,27 @@ pub(crate) fn defaults(
     language: SearchLanguage,
     flags: &[String],
 ) -> PlanResult<Defaults> {
-    let arguments = query(language, flags);
+    defaults_by(prober, compiler, &query(language, flags))
+}
+
+/// The same for a program that prints its search path with these arguments.
+pub(crate) fn defaults_by(
+    prober: &Prober<'_>,
+    compiler: &ToolBinary,
+    arguments: &[&str],
+) -> PlanResult<Defaults> {
     let unclear = || {
         let words = format!("{} does not print its include path", compiler.program.display());
         LocalReason::Toolchain(words)
     };
-    let output = prober.ask(compiler, &arguments)?;
+    let output = prober.ask(compiler, arguments)?;
     let found = directories_in(&output.stderr).ok_or_else(unclear)?;
     let macros = macros_in(&output);
     if !found.passed_over.iter().any(|directory| prober.directory.join(directory).is_dir()) {
         return Ok(Defaults { directories: found.listed, macros });
     }
     // One of them exists now, and only the compiler knows its position in the list.
-    let output = prober.run(&compiler.program, &arguments, prober.directory)?;
+    let output = prober.run(&compiler.program, arguments, prober.directory)?;
     Ok(Defaults { directories: directories_in(&output.stderr).ok_or_else(unclear)?.listed, macros })
 }
 

@@ -33,7 +33,7 @@ pub(super) fn of(tool: Tool) -> &'static [&'static str] {
         Tool::Size => &[BINUTILS, "LLVM object size dumper"],
         Tool::Nasm => &["NASMENV"],
         Tool::Yasm => &["Libyasm"],
-        Tool::ModuleScanner => &["clang-scan-deps"],
+        Tool::ModuleScanner => &["clang-scan-deps", "clang-tidy options"],
         Tool::Rustc => &["librustc_driver"],
     }
 }

@@ -436,6 +436,11 @@ fn text(path: &Path) -> PlanResult<&str> {
     path.to_str().ok_or_else(|| LocalReason::Path(path.to_owned()).into())
 }
 
+/// Returns true for a library of the system whose patch level does not keep machines from sharing compiles.
+pub fn is_general_library(path: &str) -> bool {
+    general_libraries::part_of(path, loader_directories()) != Part::Content
+}
+
 /// Returns the default directories of the loader for programs of this machine.
 pub(crate) fn loader_directories() -> impl Iterator<Item = &'static str> {
     let machine = match std::env::consts::ARCH {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 use mesh_protocol::limits;
-use mesh_protocol::name::{ThunkName, ValueName};
-use mesh_protocol::thunk::{Source, Thunk};
+use mesh_protocol::name::{Tag, ThunkName, ValueName};
+use mesh_protocol::thunk::{OutputObject, Source, Thunk};
 use mesh_store::{Store, StoreError};
 use parking_lot::RwLock;
 
@@ -114,6 +114,13 @@ impl Files for StoreFiles {
 
     fn thunk(&self, name: ThunkName) -> Option<Thunk> {
         self.store.read_thunk(name).ok()
+    }
+
+    fn output(&self, thunk: ThunkName, tag: &Tag) -> Option<ValueName> {
+        match self.store.find_reduction(thunk).ok()??.outputs.get(tag)? {
+            OutputObject::File { name, .. } => Some(*name),
+            _ => None,
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::Path;
 
-use mesh_frontend::Tool;
+use mesh_frontend::{Tool, is_linter};
 
 use super::generators::is_generator;
 use super::kinds;
@@ -78,7 +78,7 @@ pub(crate) fn is_shell(program: &str) -> bool {
 
 /// Returns true for a program whose outputs show whether it has used a path.
 pub(crate) fn is_build_tool(name: &str) -> bool {
-    Tool::of(name).is_some_and(|_| !name.starts_with("rust"))
+    Tool::of(name).is_some_and(|_| !name.starts_with("rust") && !is_linter(name.as_ref()))
         || is_generator(name.as_ref())
         || kinds::is_compiler_proper(name)
         || ["collect2", "ctest"].contains(&name)

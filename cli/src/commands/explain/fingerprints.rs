@@ -87,6 +87,13 @@ pub(super) enum Difference {
 }
 
 impl Difference {
+    pub(super) fn file(&self) -> Option<&str> {
+        match self {
+            Self::Content(path) | Self::Unread(path) => Some(path),
+            Self::MapPaths(_) | Self::Word(_) | Self::FurtherWords | Self::Unlisted => None,
+        }
+    }
+
     /// Returns the words for the difference from the step of a member.
     pub(super) fn text(&self, member: &str) -> String {
         match self {
@@ -183,6 +190,11 @@ impl Fingerprints {
                 Some(other) => (other != content).then(|| Difference::Content(path.clone())),
             },
         ));
+        // They explain only what nothing else does: a link, or a sample that came out differently.
+        let is_general = |it: &Difference| it.file().is_some_and(mesh_frontend::is_general_library);
+        if !all.iter().all(is_general) {
+            all.retain(|it| !is_general(it));
+        }
         all.sort();
         Some(all)
     }

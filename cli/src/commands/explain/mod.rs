@@ -3,6 +3,7 @@
 pub(super) mod causes;
 mod fingerprints;
 mod last_build;
+mod packages;
 mod sources;
 mod team;
 
@@ -161,7 +162,7 @@ fn explain_step(
 }
 
 fn json_of(colleague: &Colleague) -> serde_json::Value {
-    serde_json::json!({ "name": colleague.member, "differences": colleague.lines() })
+    serde_json::json!({ "name": colleague.member, "differences": colleague.lines(), "packages": colleague.packages() })
 }
 
 fn print_colleague(colleague: &Colleague) -> Result<(), CliError> {
@@ -170,7 +171,11 @@ fn print_colleague(colleague: &Colleague) -> Result<(), CliError> {
         return print_line(format_args!("The step of {member} has the same arguments and inputs."));
     }
     print_line(format_args!("Differences from the step of {member}:"))?;
-    print_some(&lines)
+    print_some(&lines)?;
+    let packages = colleague.packages();
+    packages.iter().try_for_each(|it| {
+        print_line(format_args!("Compare this package with that of {member}: {it}"))
+    })
 }
 
 fn print_some(differences: &[String]) -> Result<(), CliError> {

@@ -1,7 +1,7 @@
 //! Comparison of steps with those of other members, for `mesh explain` and for the end of a build.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -17,6 +17,7 @@ use mesh_store::Store;
 use mesh_supervisor::FinishedStep;
 
 use super::fingerprints::{Difference, Fingerprints, Project, Step};
+use super::packages;
 use crate::commands::members;
 use crate::config::{self, home};
 use crate::record::Summary;
@@ -56,6 +57,11 @@ impl Colleague {
     /// Returns true if the member has the result, and the project does not use it.
     pub(super) fn is_unlisted(&self) -> bool {
         self.differences == [Difference::Unlisted]
+    }
+
+    /// Returns the packages of this machine that have the differing files.
+    pub(super) fn packages(&self) -> BTreeSet<String> {
+        packages::of(self.differences.iter().filter_map(Difference::file))
     }
 
     pub(super) fn lines(&self) -> Vec<String> {
@@ -197,15 +203,7 @@ impl Misses {
 
     /// Returns false for a file of the project that the user has probably just edited.
     fn is_news(&self, difference: &Difference) -> bool {
-        match difference {
-            Difference::Content(path) | Difference::Unread(path) => {
-                self.is_first || path.starts_with('/')
-            }
-            Difference::MapPaths(_)
-            | Difference::Word(_)
-            | Difference::FurtherWords
-            | Difference::Unlisted => true,
-        }
+        self.is_first || difference.file().is_none_or(|path| path.starts_with('/'))
     }
 
     fn share(&self, store: &Store, own: &Fingerprints) -> Option<()> {

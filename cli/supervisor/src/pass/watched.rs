@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh_events::{Event, LocalCause};
-use mesh_frontend::{Call, LocalReason};
+use mesh_frontend::{Call, LocalReason, is_linter};
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_recorder::host::{Host, HostedCall, Permit};
 use mesh_recorder::{
@@ -209,7 +209,8 @@ impl Answerer<'_> {
         drop(planning);
         let end = known.unwrap_or_else(|| {
             let mut need = Need::Apart;
-            if self.is_named(call) && may_leave {
+            // Other known tools end before a worker could have their files.
+            if (self.is_named(call) || is_linter(&call.program)) && may_leave {
                 self.pass.session.update(|| 0);
                 need = Need::Anywhere;
             }

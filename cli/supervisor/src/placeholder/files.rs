@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mesh_frontend::{FileSource, Files, Inode, ReadError, StoreFiles, regular_file};
-use mesh_protocol::name::{OutputRef, ThunkName, ValueName};
+use mesh_protocol::name::{OutputRef, Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::{Source, Thunk};
 use mesh_store::Store;
 
@@ -68,5 +68,9 @@ impl Files for BuildFiles {
 
     fn thunk(&self, name: ThunkName) -> Option<Thunk> {
         self.stored.thunk(name)
+    }
+
+    fn output(&self, thunk: ThunkName, tag: &Tag) -> Option<ValueName> {
+        self.stored.output(thunk, tag)
     }
 }

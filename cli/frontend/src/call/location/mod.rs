@@ -87,9 +87,6 @@ pub(crate) fn path_dependence(
     // The reasons that no map removes come first, so that the advice to map paths holds.
     let recording = match call {
         _ if call.coverage_notes => Some(PathBinding::Coverage),
-        _ if call.precompiles && words.iter().any(|it| relocation.is_in(it)) => {
-            Some(PathBinding::PrecompiledHeader)
-        }
         _ => recording.or_else(|| recorded_word(words, relocation)).map(PathBinding::Argument),
     };
     let recording = recording.or_else(|| match call {

@@ -20,20 +20,30 @@ use crate::toolchain::probe::ToolBinary;
 /// Header whose compiled interface GCC 16 would import instead of any standard header.
 const WHOLE_LIBRARY: &str = "bits/stdc++.h";
 
-/// Adds every header that the sources may read. `has_specs` is true if specs give options to the preprocessor.
+/// The program that reads the headers.
+#[derive(Clone, Copy)]
+pub(super) enum Reader<'r> {
+    /// `has_specs` is true if specs give options to its preprocessor.
+    Compiler { compiler: &'r ToolBinary, has_specs: bool },
+    /// A program that searches these directories by default, and prints neither macros nor preprocessed text.
+    Linter(&'r [String]),
+}
+
+/// Adds every header that the sources may read.
 pub(super) fn add(
     context: &mut Context<'_>,
-    compiler: &ToolBinary,
+    reader: Reader<'_>,
     kind: CompilerKind,
     call: &Invocation,
     words: &[String],
-    has_specs: bool,
 ) -> PlanResult<()> {
     // Such as the tables of a locale.
     let earlier = Vec::from_iter(context.view.regular_files.keys().cloned());
-    let added = match has_specs {
-        true => specs::preprocessor_options(context, compiler, call, words)?,
-        false => specs::Added::default(),
+    let added = match reader {
+        Reader::Compiler { compiler, has_specs: true } => {
+            specs::preprocessor_options(context, compiler, call, words)?
+        }
+        _ => specs::Added::default(),
     };
     let mut given = String::new();
     for definition in call.defines.iter().chain(&added.defines) {
@@ -60,8 +70,14 @@ pub(super) fn add(
         let (search, predefined) = match searches.entry((language, preprocessed)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(place) if preprocessed => {
-                let Defaults { directories, macros } =
-                    search::defaults(&context.prober(), compiler, language, &call.search_flags)?;
+                let Defaults { directories, macros } = match reader {
+                    Reader::Compiler { compiler, .. } => {
+                        search::defaults(&context.prober(), compiler, language, &call.search_flags)?
+                    }
+                    Reader::Linter(listed) => {
+                        Defaults { directories: listed.to_vec(), macros: None }
+                    }
+                };
                 check_directories(context, kind, call, &directories)?;
                 check_directories(context, kind, call, &added.directories)?;
                 let mut search = search_path(context, call, language, &directories);
@@ -97,12 +113,18 @@ pub(super) fn add(
             unit.forced = call.forced.iter().chain(&added.forced).map(String::as_str).collect();
             // Compilers read the files of `-imacros` first.
             unit.forced.sort_by_key(|name| call.replaceable.iter().any(|it| it == name));
-            unit.watched |= path_dependence::deciding_names(context, kind, call, words);
-            unit.preprocessor = preprocessor::of(context, compiler, call, words, language, &unit);
+            if let Reader::Compiler { compiler, .. } = reader {
+                unit.watched |= path_dependence::deciding_names(context, kind, call, words);
+                unit.preprocessor =
+                    preprocessor::of(context, compiler, call, words, language, &unit);
+            }
         }
         scan::add(context, &unit, &|context, query| match source.path.as_str() {
             option_test::NOTHING if call.forced.is_empty() => Ok(String::new()),
             STANDARD_INPUT => Err(LocalReason::ComputedInclude("standard input".to_owned()).into()),
+            path if matches!(reader, Reader::Linter(_)) => {
+                Err(LocalReason::ComputedInclude(path.to_owned()).into())
+            }
             path => ask_compiler(context, words, call, path, query),
         })?;
     }

@@ -158,7 +158,8 @@ pub(in crate::model) fn plan_scan(
     // The dependency file has absolute paths.
     environment.extend(logical_directory(&mut context)?.map(|path| ("PWD".to_owned(), path)));
     super::add_read_files(&mut context, &call)?;
-    headers::add(&mut context, &clang, kind, &call, given, false)?;
+    let reader = headers::Reader::Compiler { compiler: &clang, has_specs: false };
+    headers::add(&mut context, reader, kind, &call, given)?;
     clang_installation(&mut context, &clang, &call)?;
     super::drop_build_time(&mut environment);
     if let Some(path) = &call.dependency_file {

@@ -122,7 +122,8 @@ impl Compile<'_> {
             Found::FileName => Some(PathBinding::FileMacro),
         };
         let is_open = mapping.is_on() && binding.as_ref().is_none_or(|it| it.remedy().is_some());
-        match is_open && self.format(context) == DebugFormat::Opaque {
+        // The compiles that use a precompiled header write its debug information, with their own maps.
+        match is_open && !call.precompiles && self.format(context) == DebugFormat::Opaque {
             true => Some(PathBinding::OpaqueFormat),
             false => binding,
         }
