@@ -9,6 +9,7 @@
 
 pub mod collect;
 pub mod devices;
+pub mod early;
 pub mod engine;
 pub mod huge_pages;
 pub mod plan;
@@ -80,7 +81,7 @@ pub type RunFuture<'a> = Pin<Box<dyn Future<Output = Result<Outcome, EngineError
 /// One thunk to run.
 #[derive(Clone, Debug)]
 pub struct SandboxJob {
-    /// Name of the thunk, for messages only.
+    /// Name of the thunk, for messages and for [early] outputs.
     pub name: ThunkName,
     /// The thunk. All its sources are values in the store.
     pub thunk: Arc<Thunk>,

@@ -1,6 +1,6 @@
 //! Cargo with its default settings: edits, other build tools above it, clippy and `mesh test`.
 
-use mesh_tests::{Built, MeshHome, Project, Report, With, binary, finished, skip};
+use mesh_tests::{Built, MeshHome, Project, Report, TestMesh, With, binary, finished, skip};
 
 use super::rust_macros::local_crates;
 use crate::equivalence::trials::crates;
@@ -116,6 +116,45 @@ fn clippy_is_reused_while_its_configuration_and_options_stay() {
             assert_eq!((executed, reused), wanted, "{change}; {line}");
             let again = project.build(With::Plain, &line.replace(" -q", "")).ok();
             assert!(!again.finished.stderr.contains("Checking"), "{}", again.finished.stderr);
+        }
+    }
+}
+
+/// Returns a checkout in which `base` generates code for some seconds, and `middle` has a warning.
+fn with_slow_base(more: &str) -> Project {
+    let project = checkout();
+    project.edit(&format!(
+        r#"echo 'fn unused() {{}}' >> middle/src/lib.rs; printf x > base/data
+           echo 'std::arch::global_asm!(".rept 1500\\n.rept 2000\\n.if 0\\n.endif\\n.endr\\n.endr\\n{more}");' >> base/src/lib.rs"#
+    ));
+    project
+}
+
+#[test]
+fn a_crate_starts_as_soon_as_the_metadata_of_the_one_that_it_uses_exist() {
+    if !skip::has_program("git") {
+        return;
+    }
+    let (members, alone) = (TestMesh::on_loopback(1), MeshHome::new());
+    // The sandbox lacks the file of the assembler, and fails after the notice.
+    let missing = r#".data\\n.incbin \"base/data\""#;
+    for (mesh, more, local) in
+        [(&alone, "", ""), (members.home(0), "", ""), (&alone, missing, "base")]
+    {
+        let project = with_slow_base(more);
+        let built =
+            project.build(With::Lazy(mesh), &format!("{BUILD} -j2 --message-format=json")).ok();
+        let (printed, report) = (&built.finished.stdout, built.report());
+        let mut messages =
+            printed.lines().map(|it| serde_json::from_str::<serde_json::Value>(it).unwrap());
+        let first = messages.find(|it| it["target"].is_object()).unwrap();
+        assert_eq!(first["target"]["name"], "middle", "{printed}");
+        assert_eq!(counts(&built).2, local, "{}", report.reasons());
+        let program = project.directory().join("target/debug/app");
+        assert_eq!(finished(project.command(program).output().unwrap()).ok(), "11");
+        if local.is_empty() {
+            let plain = project.build(With::Plain, "cargo build --offline").ok();
+            assert!(!plain.finished.stderr.contains("Compiling"), "{}", plain.finished.stderr);
         }
     }
 }

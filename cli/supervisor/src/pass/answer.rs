@@ -1,6 +1,7 @@
 //! Answers one call of a tool. The diagram in [`crate::pass`] shows the possible ways.
 
 use std::fmt::Display;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
@@ -8,8 +9,8 @@ use std::time::Instant;
 use mesh_events::{Event, LocalCause};
 use mesh_frontend::manual_links::Links;
 use mesh_frontend::{
-    Call, Files, Frontends, Inode, KeyParts, LocalReason, Plan, PlannedThunk, is_executable,
-    plain_path,
+    Call, Files, Frontends, Inode, KeyParts, LocalReason, Plan, PlannedOutput, PlannedThunk,
+    is_executable, plain_path,
 };
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_node::driver::find_result;
@@ -23,6 +24,7 @@ use mesh_watch::process::programs::changes_user;
 use mesh_watch::process::state::{ResourceLimits, has_ended};
 
 use super::local_calls::cause_of;
+use super::pipelining::{Library, notices_of, without_notice};
 use super::saving::this_thread;
 use super::{ExecutionMode, Pass, Reduced, stdin};
 use crate::interpose::interposer;
@@ -112,8 +114,12 @@ impl Answerer<'_> {
         if let Some(reason) = self.needs_real_tool(&call, umask, pid) {
             return self.local(&call, pid, LocalCause::Caller, reason);
         }
-        let origin =
-            CallerInfo { streams: CallerStreams::of(&streams, &self.pass.output), umask, pid };
+        let origin = CallerInfo {
+            streams: CallerStreams::of(&streams, &self.pass.output),
+            notices: notices_of(&call, &streams),
+            umask,
+            pid,
+        };
         if let Some(reason) = self.pass.context.failure_reason(&key) {
             return self.answer_failed(&call, &origin, reason);
         }
@@ -328,7 +334,7 @@ impl Answerer<'_> {
 
     fn try_step(&self, call: &Call, asked: Asked) -> Result<CallReply, BuildError> {
         let Asked { key, planned, parts, origin } = asked;
-        let CallerInfo { streams, umask, pid } = &origin;
+        let CallerInfo { streams, umask, pid, .. } = &origin;
         let (umask, pid) = (*umask, *pid);
         let events = &self.pass.context.events;
         let planning = events.planning();
@@ -388,7 +394,7 @@ impl Answerer<'_> {
             if self.pass.context.is_service {
                 self.pass.session.driver().reopen(name).await;
             }
-            if let Some(relocation) = relocation {
+            if let Some(relocation) = relocation.clone() {
                 self.pass.session.driver().relocate(name, relocation).await;
             }
             self.pass.session.driver().add(name, Arc::clone(&thunk)).await;
@@ -405,22 +411,54 @@ impl Answerer<'_> {
         drop(planning);
         if self.may_be_early(&step, &origin) {
             if let Some(reduced) = self.reduce_cautiously(&step, pid) {
-                return self.answer_reduced(call, &step, &origin, reduced);
+                return self.answer_reduced(call, (&step, &step.outputs), &origin, reduced);
             }
             self.pass.allow_prediction(&step, call);
             if self.answer_early(&step, umask, pid)? {
                 return Ok(CallReply::Done(Done { stdout: vec![], stderr: vec![], status: 0 }));
             }
         }
+        if let Some(notices) = &origin.notices
+            && mesh_sandbox::early::position(&thunk).is_some()
+        {
+            let (pass, relocation) = (&**self.pass, relocation.as_deref());
+            let library =
+                Library { pass, call, step: &step, thunk: &thunk, relocation, notices, umask, pid };
+            return self.answer_library(&library, &origin);
+        }
         let reduced = self.pass.waiting(pid, self.pass.reduce(&step));
-        self.answer_reduced(call, &step, &origin, reduced)
+        self.answer_reduced(call, (&step, &step.outputs), &origin, reduced)
     }
 
-    /// Answers a call whose tool has ended.
-    fn answer_reduced(
+    fn answer_library(
+        &self,
+        library: &Library<'_>,
+        origin: &CallerInfo,
+    ) -> Result<CallReply, BuildError> {
+        let Library { call, step, .. } = *library;
+        let (reduced, announced) = library.reduce();
+        let rest = match announced.map(|it| library.rest(&reduced, it)) {
+            None => return self.answer_reduced(call, (step, &step.outputs), origin, reduced),
+            Some(Ok(rest)) => rest,
+            Some(Err(done)) => return Ok(CallReply::Done(done)),
+        };
+        let done = match self.answer_reduced(call, (step, &rest), origin, reduced) {
+            Ok(CallReply::Done(done)) => done,
+            Ok(CallReply::Report { reason, .. }) => library.run_here(&reason),
+            Err(error) if !self.pass.has_failed() => {
+                self.local(call, origin.pid, LocalCause::Error, &error);
+                library.run_here(&error.to_string())
+            }
+            other => return other,
+        };
+        Ok(CallReply::Done(without_notice(done)))
+    }
+
+    /// Answers a call whose tool has ended, and writes these outputs.
+    pub(super) fn answer_reduced(
         &self,
         call: &Call,
-        step: &Arc<Step>,
+        (step, outputs): (&Step, &[PlannedOutput]),
         origin: &CallerInfo,
         reduced: Reduced,
     ) -> Result<CallReply, BuildError> {
@@ -432,7 +470,7 @@ impl Answerer<'_> {
             Ok(_) => {
                 let reduction = self.pass.results().reduction(step)?;
                 let result = self.pass.results().result(
-                    &step.outputs,
+                    outputs,
                     &reduction,
                     origin.umask,
                     step.output_rules,
@@ -480,6 +518,8 @@ struct Asked {
 /// Relevant properties of the process that called a tool.
 pub(super) struct CallerInfo {
     pub(super) streams: CallerStreams,
+    /// Its standard error, if it expects notices of files there.
+    pub(super) notices: Option<File>,
     pub(super) umask: u32,
     pub(super) pid: Pid,
 }

@@ -23,6 +23,7 @@ mod failures;
 mod links;
 mod local_calls;
 mod owners;
+mod pipelining;
 mod privileged;
 mod proof;
 pub(crate) mod question;

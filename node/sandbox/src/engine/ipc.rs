@@ -108,6 +108,8 @@ pub(super) enum Order {
     Thaw,
     /// Stop them, and report their usage: the program has [replied](super::warm), and waits for more.
     Rest,
+    /// Send the output with this index, which the program has [completed](crate::early).
+    Peek(usize),
 }
 
 /// Event of one job, sent to the engine.
@@ -131,6 +133,8 @@ pub(super) enum SandboxEvent {
     Undeclared(String),
     /// The job has left this file beside its outputs, which follow.
     Dropped(String),
+    /// The answer to [`Order::Peek`]. The message includes the descriptor, if there is such a file.
+    Peeked,
     /// Outputs, by index. The message includes their descriptors in the same order.
     Outputs {
         found: Vec<u32>,

@@ -415,7 +415,13 @@ fn launch(
         let pipes = job.pipes.iter().flat_map(|pipes| pipes.iter().map(AsFd::as_fd));
         ipc::send(&launcher.control, &(), &Vec::from_iter(fds.iter().copied().chain(pipes)))
     };
-    Running::launch(spec, Arc::clone(&job.thunk), state.options.memory_bytes, guest, send)
+    Running::launch(
+        spec,
+        (job.name, Arc::clone(&job.thunk)),
+        state.options.memory_bytes,
+        guest,
+        send,
+    )
 }
 
 /// The engine's handle of the launcher.

@@ -347,6 +347,7 @@ impl<'a> Init<'a> {
                     Order::Proceed => self.processes.signal(Signal::KILL),
                     Order::Thaw => self.processes.signal(Signal::CONT),
                     Order::Freeze => {}
+                    Order::Peek(index) => outputs::peek(socket, spec, index)?,
                     Order::Rest => ipc::send(socket, &self.rest(spec), &[])?,
                 }
             }

@@ -1,6 +1,6 @@
 //! Measures all outputs of a job, and then sends them to the engine.
 //!
-//! The processes of the job have ended, so the outputs do not change meanwhile.
+//! The processes of the job have ended, so the outputs do not change meanwhile. Only [`peek`] comes earlier.
 
 use std::fs::Permissions;
 use std::os::fd::{AsFd, OwnedFd};
@@ -112,6 +112,15 @@ pub(super) fn measure(spec: &SandboxSpec) -> Result<(), Excess> {
     Ok(())
 }
 
+/// Sends one output while the job runs, if it is a file within the limit.
+pub(super) fn peek(socket: &OwnedFd, spec: &SandboxSpec, index: usize) -> Result<(), Errno> {
+    let fits = |path: &&String| matches!(stat_output(spec, path), Some((FileType::RegularFile, bytes)) if bytes <= spec.outputs_bytes);
+    // The job could still put a FIFO in its place.
+    let flags = OFlags::RDONLY | OFlags::NONBLOCK;
+    let file = spec.outputs.get(index).filter(fits).and_then(|path| open(spec, path, flags));
+    ipc::send(socket, &SandboxEvent::Peeked, &Vec::from_iter(file.iter().map(AsFd::as_fd)))
+}
+
 /// Sends the outputs to the engine in batches. The engine confirms each batch once it has stored it.
 pub(super) fn send_outputs(socket: &OwnedFd, spec: &SandboxSpec) -> Result<(), Errno> {
     let mut batches = spec.outputs.chunks(FDS_PER_MESSAGE).enumerate().peekable();
@@ -133,7 +142,7 @@ pub(super) fn send_outputs(socket: &OwnedFd, spec: &SandboxSpec) -> Result<(), E
                 None => return Ok(()),
                 Some((ipc::Order::Proceed, _)) => break,
                 // The engine sent it before it knew of the program's end.
-                Some((ipc::Order::Freeze | ipc::Order::Thaw | ipc::Order::Rest, _)) => {}
+                Some(_) => {}
             }
         }
     }

@@ -12,7 +12,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mesh_protocol::name::{Tag, ValueName};
+use mesh_protocol::name::{Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::{Output, OutputObject, Thunk, Usage};
 use mesh_protocol::time::Span;
 use mesh_store::{Store, StoreError};
@@ -23,6 +23,7 @@ use rustix::process::Signal;
 use self::stream::Stream;
 use super::guests::GuestJob;
 use super::ipc::{self, OomCause, Order, ProgramExit, SandboxEvent, StepError};
+use crate::early::{self, Note};
 use crate::plan::PlanError;
 use crate::{EngineError, Excess, Exit, Outcome, collect};
 
@@ -61,6 +62,19 @@ pub(super) struct Running {
     /// A file that the job has left beside its outputs.
     dropped: Option<String>,
     complete: bool,
+    metadata: Metadata,
+}
+
+/// State of the [early] output of a job.
+enum Metadata {
+    /// It has none, or is a guest, for whose metadata no build here waits.
+    Unwanted,
+    /// They have this position among the outputs of this thunk.
+    Awaited(ThunkName, usize),
+    Ordered(ThunkName),
+    Stored {
+        _note: Option<Note>,
+    },
 }
 
 /// Result of one `poll`.
@@ -77,7 +91,7 @@ impl Running {
     /// Sends a job to the launcher.
     pub(super) fn launch(
         (spec, small_files): (OwnedFd, Arc<cache::SmallFiles>),
-        thunk: Arc<Thunk>,
+        (name, thunk): (ThunkName, Arc<Thunk>),
         memory_bytes: Option<u64>,
         guest: Option<GuestJob>,
         send: impl FnOnce(&[BorrowedFd<'_>]) -> Result<(), Errno>,
@@ -96,7 +110,9 @@ impl Running {
             Err(Errno::PIPE | Errno::CONNRESET) => return Err(EngineError::Died),
             Err(error) => return Err(EngineError::System(error.into())),
         }
+        let position = early::position(&thunk).filter(|_| guest.is_none());
         Ok(Self {
+            metadata: position.map_or(Metadata::Unwanted, |it| Metadata::Awaited(name, it)),
             thunk,
             memory_bytes,
             socket: near,
@@ -173,7 +189,7 @@ impl Running {
                 self.stdout.take(&mut buffer)?;
             }
             if found.stderr {
-                self.stderr.take(&mut buffer)?;
+                self.take_messages(&mut buffer)?;
             }
             if found.replies {
                 self.take_reply(&mut buffer)?;
@@ -192,6 +208,18 @@ impl Running {
             self.stderr.drain(&mut buffer)?;
         }
         self.outcome(&outputs, store)
+    }
+
+    fn take_messages(&mut self, buffer: &mut [u8]) -> Result<(), EngineError> {
+        self.stderr.take(buffer)?;
+        if let Metadata::Awaited(name, position) = self.metadata
+            && self.stderr.has_just_got(early::NOTICE_END, buffer.len())
+        {
+            self.metadata = Metadata::Ordered(name);
+            // A send fails only if init has ended.
+            let _ = ipc::send(&self.socket, &Order::Peek(position), &[]);
+        }
+        Ok(())
     }
 
     fn take_reply(&mut self, buffer: &mut [u8]) -> Result<(), EngineError> {
@@ -315,6 +343,16 @@ impl Running {
                 self.complete = true;
             }
             SandboxEvent::Dropped(path) => self.dropped = Some(path),
+            SandboxEvent::Peeked => {
+                if let (Metadata::Ordered(name), Some(file)) =
+                    (&self.metadata, fds.into_iter().next())
+                {
+                    let check = || check_cancelled(self.deadline, cancelled);
+                    let stored = store.put_file_while(&file.into(), &check).ok();
+                    let note = stored.and_then(|it| Note::leave(store, *name, ValueName(it)));
+                    self.metadata = Metadata::Stored { _note: note };
+                }
+            }
             SandboxEvent::Outputs { found, last } => {
                 for (index, fd) in found.into_iter().zip(fds) {
                     let Some((tag, output)) = outputs.get(index as usize) else { continue };

@@ -56,6 +56,12 @@ impl Stream {
         self.cut += cut.len() as u64;
     }
 
+    /// Returns true if a text ends within this number of the last bytes.
+    pub(super) fn has_just_got(&self, text: &str, bytes: usize) -> bool {
+        let last = &self.kept[self.kept.len().saturating_sub(bytes + text.len())..];
+        memchr::memmem::find(last, text.as_bytes()).is_some()
+    }
+
     /// Adds a line of mesh itself.
     pub(super) fn add_notice(&mut self, text: &str) {
         let is_at_start = self.kept.last().is_none_or(|last| *last == b'\n');

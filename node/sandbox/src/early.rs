@@ -1,0 +1,55 @@
+//! The metadata of a crate that is still being compiled on this machine.
+//!
+//! rustc announces them before it generates code, and Cargo then starts the crates that use them. The engine stores the
+//! file at that moment, and leaves a *note* in the store for the rest of the run: a symbolic link with the name of the
+//! thunk, whose text is the name of the file. A build thus finds it in whichever process the thunk runs.
+
+use std::os::unix::fs::symlink;
+use std::path::PathBuf;
+
+use mesh_protocol::name::{ThunkName, ValueName};
+use mesh_protocol::thunk::Thunk;
+use mesh_store::Store;
+
+/// Tag of the metadata among the outputs of a crate.
+pub const METADATA: &str = "metadata";
+
+/// Tag of its code.
+pub const ARCHIVE: &str = "archive";
+
+/// End of the line with which rustc announces the metadata.
+pub const NOTICE_END: &str = "\"emit\":\"metadata\"}\n";
+
+/// Returns the position of the metadata among the outputs of a thunk, if it also generates code.
+pub fn position(thunk: &Thunk) -> Option<usize> {
+    let position = |wanted| thunk.spec().outputs.keys().position(|tag| tag.as_str() == wanted);
+    position(ARCHIVE).and(position(METADATA))
+}
+
+/// Returns the metadata that a running thunk has written.
+pub fn find(store: &Store, thunk: ThunkName) -> Option<ValueName> {
+    path_of(store, thunk).read_link().ok()?.to_str()?.parse().ok()
+}
+
+/// The store removes from this directory what a killed engine has left.
+fn path_of(store: &Store, thunk: ThunkName) -> PathBuf {
+    store.root().join(format!("tmp/{}.{METADATA}", thunk.digest().hex()))
+}
+
+/// Dropping it removes the note.
+pub(crate) struct Note(PathBuf);
+
+impl Note {
+    /// Returns `None` after an error, which only lets the users of the crate wait for its end.
+    pub(crate) fn leave(store: &Store, thunk: ThunkName, metadata: ValueName) -> Option<Self> {
+        let path = path_of(store, thunk);
+        let _ = std::fs::remove_file(&path);
+        symlink(metadata.to_string(), &path).ok().map(|()| Self(path))
+    }
+}
+
+impl Drop for Note {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
