@@ -7,9 +7,18 @@ use mesh_tests::{binary, skip};
 
 #[test]
 fn the_tests_of_the_python_package_pass() {
-    let apart =
-        ["examples", "labels", "video", "manual"].map(|it| format!("--ignore=tests/test_{it}.py"));
-    pytest(&apart.join(" "));
+    let apart = ["examples", "labels", "video", "manual", "warm", "secrets", "surroundings"];
+    pytest(&apart.map(|it| format!("--ignore=tests/test_{it}.py")).join(" "));
+}
+
+#[test]
+fn interpreters_stay_warm() {
+    pytest("tests/test_warm.py");
+}
+
+#[test]
+fn calls_keep_their_secrets_and_fit_their_surroundings() {
+    pytest("tests/test_secrets.py tests/test_surroundings.py");
 }
 
 #[test]
