@@ -142,18 +142,19 @@ class Week:
             raise LabError(f"{' '.join(words)} of {person.name} ended with {status}:\n{log.read_text()[-3000:]}")
 
     def verify(self, person: Person, checkout: Path) -> None:
-        """Compiles everything again with another home, and compares the objects."""
-        if not (self.verifies and isinstance(self.way, Mesh)) or self.project.crate:
+        """Compiles everything again with another home, and compares the objects or libraries."""
+        if not (self.verifies and isinstance(self.way, Mesh)):
             return
+        built, pattern = (checkout / "target/debug/deps", "*.rlib") if self.project.crate else (checkout, "*.o")
 
-        def objects() -> dict[Path, bytes]:
-            return {it: hashlib.sha256(it.read_bytes()).digest() for it in (checkout / person.build).rglob("*.o")}
+        def contents() -> dict[Path, bytes]:
+            return {it: hashlib.sha256(it.read_bytes()).digest() for it in built.rglob(pattern)}
 
-        reused = objects()
+        reused = contents()
         for path in reused:
             path.unlink()
         words = self.way.command(self.build_words(person), ["--no-cache"])
         self.run(person, checkout, words, {"MESH_HOME": str(self.way.directory / "verifier")}, fails=False)
         self.way.take_counts(person, checkout)
-        if different := [str(path) for path, content in objects().items() if reused.get(path) != content]:
-            raise LabError(f"a real run gives other objects: {' '.join(different)}")
+        if different := [str(path) for path, content in contents().items() if reused.get(path) != content]:
+            raise LabError(f"a real run gives other bytes: {' '.join(different)}")
