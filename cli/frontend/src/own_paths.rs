@@ -4,17 +4,29 @@
 //! keeps such an output as it is, and each build writes its own root into the file that it makes of it. No offset in the
 //! file changes, because the neutral path is longer than the real one.
 
+use std::hint::black_box;
 use std::io::Read;
 use std::ops::Range;
+use std::sync::LazyLock;
 
 use memchr::memmem;
+use mesh_protocol::relocation::markers;
 use object::read::archive::ArchiveFile;
 use object::read::elf::{CompressionHeader as _, FileHeader, SectionHeader as _};
 use object::{Endianness, elf};
 
-/// A long spelling of the working directory that no tool shortens.
-pub const NEUTRAL_ROOT: &str = "/proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self/root\
-                                /proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self/cwd";
+const WITH_GAP: &str = "/proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self/root\
+                        /proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self cwd";
+
+/// A long spelling of the working directory that no tool shortens. It is a [marker](markers).
+pub const NEUTRAL_ROOT: &str =
+    markers::text_of(&markers::filled::<{ WITH_GAP.len() }>(WITH_GAP, b'/'));
+
+/// Returns [`NEUTRAL_ROOT`], without putting it into the program.
+pub fn neutral_root() -> &'static str {
+    static PATH: LazyLock<String> = LazyLock::new(|| black_box(WITH_GAP).replace(' ', "/"));
+    &PATH
+}
 
 /// Number of bytes at the end of the neutral path that stay as they are, with all that follows. Linkers let a string
 /// share the end of a longer one.
@@ -29,12 +41,12 @@ fn is_intermediate(file: &[u8]) -> bool {
 
 /// Returns true if a root is short enough to replace the neutral path everywhere.
 pub(crate) fn fits(root: &str) -> bool {
-    root.len() < NEUTRAL_ROOT.len() - SHARED_END
+    root.len() < neutral_root().len() - SHARED_END
 }
 
 /// Returns the spelling of a root that is as long as the neutral path.
 pub(crate) fn padded(root: &str) -> String {
-    format!("{root:/>0$}", NEUTRAL_ROOT.len())
+    format!("{root:/>0$}", neutral_root().len())
 }
 
 /// Returns true for the first bytes of a file that may have paths to replace.
@@ -45,17 +57,18 @@ pub fn may_have_paths(head: &[u8]) -> bool {
 /// Replaces the neutral path in a text by the root. Returns `None` if the text has none.
 pub fn in_text(text: &[u8], root: &str) -> Option<Vec<u8>> {
     let (mut own, mut done) = (Vec::new(), 0);
-    for at in memmem::find_iter(text, NEUTRAL_ROOT) {
+    for at in memmem::find_iter(text, neutral_root()) {
         own.extend_from_slice(&text[done..at]);
         own.extend_from_slice(root.as_bytes());
-        done = at + NEUTRAL_ROOT.len();
+        done = at + neutral_root().len();
     }
     (done > 0).then(|| [&own, &text[done..]].concat())
 }
 
 /// Returns what replaces the beginning of a string in a table, if the string can become as short as it should.
 pub(crate) fn shortened(string: &[u8], root: &str) -> Option<Vec<u8>> {
-    let room = memmem::rfind(string, NEUTRAL_ROOT.as_bytes())? + NEUTRAL_ROOT.len() - SHARED_END;
+    let room =
+        memmem::rfind(string, neutral_root().as_bytes())? + neutral_root().len() - SHARED_END;
     let mut own = in_text(string, root).filter(|own| own.len() < room)?;
     own.resize(room, 0);
     Some(own)
@@ -64,7 +77,8 @@ pub(crate) fn shortened(string: &[u8], root: &str) -> Option<Vec<u8>> {
 /// Writes the root into the debug information and run paths of a file, or of the members of an archive.
 /// Returns true if that has changed anything.
 pub fn in_file(bytes: &mut [u8], root: &str) -> bool {
-    if root.len() > NEUTRAL_ROOT.len() || memmem::find(bytes, NEUTRAL_ROOT.as_bytes()).is_none() {
+    if root.len() > neutral_root().len() || memmem::find(bytes, neutral_root().as_bytes()).is_none()
+    {
         return false;
     }
     let mut has_changed = false;
@@ -86,11 +100,11 @@ pub fn in_file(bytes: &mut [u8], root: &str) -> bool {
 pub fn is_left(bytes: &[u8]) -> bool {
     // Older versions of rustc put the working directory before the places of panics in generic code.
     let is_of_panic = |at: usize| {
-        let rest = &bytes[at + NEUTRAL_ROOT.len()..];
+        let rest = &bytes[at + neutral_root().len()..];
         let mut path = rest.windows(3).take(256).take_while(|it| it[0].is_ascii_graphic());
         may_have_paths(bytes) && path.any(|it| it == b".rs")
     };
-    !memmem::find_iter(bytes, NEUTRAL_ROOT).all(is_of_panic)
+    !memmem::find_iter(bytes, neutral_root()).all(is_of_panic)
         || members(bytes).into_iter().filter_map(|it| bytes.get(it)).any(|file| {
             is_compressed::<elf::FileHeader64<Endianness>>(file)
                 .or_else(|| is_compressed::<elf::FileHeader32<Endianness>>(file))
@@ -128,10 +142,10 @@ fn is_in_stream(mut stream: impl Read) -> Option<bool> {
     const PIECE_BYTES: u64 = 64 << 10;
     let mut bytes = Vec::new();
     while stream.by_ref().take(PIECE_BYTES).read_to_end(&mut bytes).ok()? > 0 {
-        if memmem::find(&bytes, NEUTRAL_ROOT.as_bytes()).is_some() {
+        if memmem::find(&bytes, neutral_root().as_bytes()).is_some() {
             return Some(true);
         }
-        bytes.drain(..bytes.len().saturating_sub(NEUTRAL_ROOT.len()));
+        bytes.drain(..bytes.len().saturating_sub(neutral_root().len()));
     }
     Some(false)
 }
@@ -168,9 +182,9 @@ fn sections<H: FileHeader<Endian = Endianness>>(file: &[u8]) -> Option<Vec<(Rang
 }
 
 fn in_section(section: &mut [u8], is_table: bool, root: &str) -> bool {
-    let (finder, mut from, mut has_changed) = (memmem::Finder::new(NEUTRAL_ROOT), 0, false);
+    let (finder, mut from, mut has_changed) = (memmem::Finder::new(neutral_root()), 0, false);
     while let Some(at) = finder.find(&section[from..]).map(|at| at + from) {
-        from = at + NEUTRAL_ROOT.len();
+        from = at + neutral_root().len();
         let end =
             is_table.then(|| memchr::memchr(0, &section[from..])).flatten().map(|it| it + from);
         if let Some(own) = end.and_then(|end| shortened(&section[at..end], root)) {
@@ -179,7 +193,7 @@ fn in_section(section: &mut [u8], is_table: bool, root: &str) -> bool {
             // The names `d` and `cwd` may share its end.
             continue;
         } else {
-            let (padding, own) = section[at..from].split_at_mut(NEUTRAL_ROOT.len() - root.len());
+            let (padding, own) = section[at..from].split_at_mut(neutral_root().len() - root.len());
             padding.fill(b'/');
             own.copy_from_slice(root.as_bytes());
         }
@@ -195,9 +209,15 @@ mod tests {
     use super::*;
 
     fn replaced(text: &str, is_table: bool, root: &str) -> String {
-        let mut section = text.replace('@', NEUTRAL_ROOT).into_bytes();
+        let mut section = text.replace('@', neutral_root()).into_bytes();
         in_section(&mut section, is_table, root);
         String::from_utf8(section).unwrap()
+    }
+
+    #[test]
+    fn the_neutral_root_is_that_of_all_releases() {
+        let released = "/proc/self/root".repeat(10) + "/proc/self/cwd";
+        assert_eq!([NEUTRAL_ROOT, neutral_root()], [&released; 2]);
     }
 
     #[test]
@@ -208,14 +228,14 @@ mod tests {
             strings,
             ["/p/a:/p/build:", "ot/proc/self/cwd/build:", "/p", "ot/proc/self/cwd"]
         );
-        assert_eq!(table.len(), 3 * NEUTRAL_ROOT.len() + 12);
+        assert_eq!(table.len(), 3 * neutral_root().len() + 12);
     }
 
     #[test]
     fn other_strings_keep_their_length() {
         let long = format!("/{}", "x".repeat(150));
         for (is_table, root) in [(false, "/p"), (true, &long)] {
-            let padded = format!("{root:/>0$}/src\0", NEUTRAL_ROOT.len());
+            let padded = format!("{root:/>0$}/src\0", neutral_root().len());
             assert_eq!(replaced("@/src\0", is_table, root), padded);
         }
         assert_eq!(replaced("@\0", true, &long), format!("{NEUTRAL_ROOT}\0"));
@@ -223,13 +243,16 @@ mod tests {
 
     #[test]
     fn the_neutral_path_leads_to_the_working_directory() {
-        assert_eq!(std::fs::canonicalize(NEUTRAL_ROOT).unwrap(), std::env::current_dir().unwrap());
+        assert_eq!(
+            std::fs::canonicalize(neutral_root()).unwrap(),
+            std::env::current_dir().unwrap()
+        );
     }
 
     #[test]
     fn damaged_files() {
         Fuzz::new("elf").run(|bytes| {
-            let mut file = [bytes, NEUTRAL_ROOT.as_bytes()].concat();
+            let mut file = [bytes, neutral_root().as_bytes()].concat();
             in_file(&mut file, "/p");
             sections::<elf::FileHeader64<Endianness>>(&file).is_some()
         });

@@ -83,6 +83,11 @@ pub trait Files: Send + Sync {
     fn output(&self, _thunk: ThunkName, _tag: &Tag) -> Option<ValueName> {
         None
     }
+
+    /// Returns the [note](crate::KeyParts::take_note) that an earlier plan has filed under this key, on any member.
+    fn note(&self, _key: ThunkName) -> Option<Vec<u8>> {
+        None
+    }
 }
 
 /// Reason why a file cannot be read.

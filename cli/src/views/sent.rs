@@ -6,7 +6,7 @@ use std::path::Path;
 use mesh_events::Event;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::relocation::COMMON_ROOT;
+use mesh_protocol::relocation::common_root;
 use mesh_protocol::thunk::{InputMode, Source, Thunk};
 use mesh_protocol::tree::TreeEntry;
 use mesh_store::Store;
@@ -71,7 +71,7 @@ impl SentLedger {
         let (names, root) = (names.unwrap_or_default(), root.to_string_lossy());
         let sent = |(peer, Received { leases, variables, mut files, trees }): (PeerId, _)| {
             files.extend(files_in(store, trees));
-            let own = |path: String| match path.strip_prefix(COMMON_ROOT) {
+            let own = |path: String| match path.strip_prefix(common_root()) {
                 Some(rest) => format!("{root}{rest}"),
                 None => path,
             };

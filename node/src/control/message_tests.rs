@@ -285,7 +285,7 @@ fn to_build() -> Vec<ToBuild> {
         | ToBuild::Load(..)
         | ToBuild::Learned(..) => {}
         // Added since; see `additions`.
-        ToBuild::Kept(_) | ToBuild::Arrived(_) | ToBuild::Lost(_) => {}
+        ToBuild::Kept(_) | ToBuild::Arrived(_) | ToBuild::Lost(_) | ToBuild::LookedUp(_) => {}
     }
     let excesses = [Excess::Bytes { bytes: 2, bytes_max: 1 }, Excess::Files { files_max: 1 }];
     let ends = [Exit::Code(1), Exit::Signal(2), Exit::TimedOut, Exit::OutOfMemory];

@@ -91,6 +91,8 @@ pub(super) enum ToBuild {
     Kept(KeptOutputs),
     Arrived(Vec<ValueName>),
     Lost(Vec<ValueName>),
+    /// Only for the look-up of a key.
+    LookedUp(ThunkName),
 }
 
 /// A build's end of a session. The node drops the build when this, or the driver that received it,
@@ -207,6 +209,7 @@ async fn receive_from_node(
             ToBuild::Update(update) => LeasingEvent::Update(update),
             ToBuild::Kept(kept) => LeasingEvent::Kept(kept),
             ToBuild::Arrived(names) => LeasingEvent::Arrived(names),
+            ToBuild::LookedUp(key) => LeasingEvent::LookedUp(key),
             ToBuild::Lost(names) => LeasingEvent::Lost(names),
             ToBuild::Learned(name, outputs, by) => {
                 LeasingEvent::Learned(name, Arc::new(outputs), by)
@@ -383,6 +386,7 @@ impl From<LeasingEvent> for ToBuild {
             LeasingEvent::Update(update) => Self::Update(update),
             LeasingEvent::Kept(kept) => Self::Kept(kept),
             LeasingEvent::Arrived(names) => Self::Arrived(names),
+            LeasingEvent::LookedUp(key) => Self::LookedUp(key),
             LeasingEvent::Lost(names) => Self::Lost(names),
             LeasingEvent::Learned(name, outputs, by) => Self::Learned(name, (*outputs).clone(), by),
         }

@@ -23,7 +23,7 @@ use super::link::{FromNode, NodeLink};
 use super::own_runs::{OwnRuns, Ran};
 use super::restore::{find_available, restore};
 use super::second_keys::SecondKeys;
-use super::{Answer, Board, DriverParts, DriverRequest, Load};
+use super::{Answer, Board, DriverParts, DriverRequest, Load, notes};
 use crate::in_place::in_place;
 use crate::leasing::client::{LeasingEvent, LeasingRequest};
 use crate::outcome;
@@ -57,6 +57,7 @@ pub(super) struct DriverLoop {
     pub(super) load: watch::Sender<Load>,
     gate: Gate,
     second_keys: SecondKeys,
+    notes: notes::Awaited,
 }
 
 impl DriverLoop {
@@ -66,6 +67,7 @@ impl DriverLoop {
         let gate = Gate::new(engine.is_some().then(|| parts.store.clone()), parts.is_private);
         let mut new = Self {
             second_keys: SecondKeys::new(parts.store.clone()),
+            notes: notes::Awaited::default(),
             store: parts.store,
             force: Force::new(parts.policy),
             demands: BTreeMap::new(),
@@ -135,6 +137,7 @@ impl DriverLoop {
                 self.end(run, Err(Failure::of_machine("its outputs were lost with their worker")));
             }
             LeasingEvent::Ended(run, end) => self.end(run, end),
+            LeasingEvent::LookedUp(key) => self.notes.end(key),
             LeasingEvent::Learned(_, outputs, _) if self.has_lost_output(&outputs) => {}
             LeasingEvent::Learned(key, _, by) if is_second_key(key) => {
                 let Some(name) = self.second_keys.step_of(key) else { return };
@@ -219,6 +222,21 @@ impl DriverLoop {
             }
             DriverRequest::Relocate(name, it) => self.apply(Input::Relocatable(name, it)),
             DriverRequest::SecondKey(name, key) => self.second_keys.add(name, *key),
+            DriverRequest::FetchNote(key, caller) => {
+                if self.executors.knows_second_keys() && !self.is_forgotten(key) {
+                    self.notes.add(key, caller);
+                    self.executors.send(LeasingRequest::LookUp(key, None));
+                }
+            }
+            DriverRequest::FileNote(step, note) => {
+                let may_leave =
+                    self.gate.may_look_up(step) && self.gate.executor(step) != Reduction::PRIVATE;
+                if in_place(|| notes::file(&self.store, step, note, may_leave)).is_some()
+                    && may_leave
+                {
+                    self.share(step, note.0);
+                }
+            }
             DriverRequest::Reopen(name) => self.apply(Input::Reopen(name)),
             DriverRequest::AskFirst(member) => self.first = Some(member),
             DriverRequest::Audience(audience) => self.gate.audience = *audience,

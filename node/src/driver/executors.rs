@@ -73,6 +73,11 @@ impl Executors {
         self.node.is_some()
     }
 
+    /// Returns true if there is a node, and it answers each look-up of a key.
+    pub(super) fn knows_second_keys(&self) -> bool {
+        self.node.as_ref().is_some_and(NodeLink::knows_second_keys)
+    }
+
     /// Sends a request to the node, if there is one.
     pub(super) fn send(&mut self, request: LeasingRequest) {
         if let Some(node) = &mut self.node {

@@ -44,6 +44,10 @@ impl NodeLink {
         }
     }
 
+    pub(super) fn knows_second_keys(&self) -> bool {
+        self.client.knows_second_keys
+    }
+
     pub(super) fn lend(&mut self, cores: u32) {
         if self.lent.replace(cores) != Some(cores) {
             self.send(LeasingRequest::Slots(cores));

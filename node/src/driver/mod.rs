@@ -10,6 +10,7 @@ mod gate;
 mod kept;
 mod link;
 mod neighbours;
+mod notes;
 mod own_runs;
 mod released;
 mod restore;
@@ -23,7 +24,7 @@ use std::sync::Arc;
 use mesh_events::Events;
 use mesh_protocol::disclosure::Audience;
 use mesh_protocol::graph::FailureCause;
-use mesh_protocol::name::{OutputRef, ThunkName};
+use mesh_protocol::name::{OutputRef, ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::relocation::{Relocation, SecondKey};
 pub use mesh_protocol::sched::custody::OutputPolicy;
@@ -130,6 +131,8 @@ enum DriverRequest {
     Add(ThunkName, Arc<Thunk>),
     Relocate(ThunkName, Arc<Relocation>),
     SecondKey(ThunkName, Box<SecondKey>),
+    FetchNote(ThunkName, oneshot::Sender<()>),
+    FileNote(ThunkName, (ThunkName, ValueName)),
     Reopen(ThunkName),
     Demand(OutputRef, oneshot::Sender<Answer>),
     AskFirst(PeerId),
@@ -191,6 +194,18 @@ impl Driver {
     /// Says what cannot reach the outputs of a thunk. Call it before the first demand.
     pub async fn set_second_key(&self, name: ThunkName, key: SecondKey) {
         self.send(DriverRequest::SecondKey(name, Box::new(key))).await;
+    }
+
+    /// Copies the note with this key into the memo, if another member has it.
+    pub async fn fetch_note(&self, key: ThunkName) {
+        let (sender, ended) = oneshot::channel();
+        self.send(DriverRequest::FetchNote(key, sender)).await;
+        let _ = ended.await;
+    }
+
+    /// Files a stored note under a key, for all who may get the result of this step.
+    pub async fn file_note(&self, step: ThunkName, key: ThunkName, note: ValueName) {
+        self.send(DriverRequest::FileNote(step, (key, note))).await;
     }
 
     /// Says that an earlier result of a thunk may be outdated. Call it before the thunk is added again.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::{Tag, ThunkName, ValueName};
-use mesh_protocol::relocation::{COMMON_ROOT, Relocation, find_common_root};
+use mesh_protocol::relocation::{Relocation, common_root, find_common_root};
 use mesh_protocol::sched::custody::Custody;
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk, is_cut};
 use mesh_store::{Store, StoreError};
@@ -149,11 +149,11 @@ pub(crate) fn contains_common_root(store: &Store, name: ValueName) -> Result<boo
     /// Number of bytes that are searched at once.
     const PIECE: u64 = 256 * 1024;
     let mut reader = store.open_checked(name.digest())?;
-    let mut buffer = vec![0; reader.length().min(PIECE) as usize + COMMON_ROOT.len()];
+    let mut buffer = vec![0; reader.length().min(PIECE) as usize + common_root().len()];
     let mut filled = 0;
     loop {
         // The end of a piece may be the beginning of the text.
-        let kept = filled.min(COMMON_ROOT.len() - 1);
+        let kept = filled.min(common_root().len() - 1);
         buffer.copy_within(filled - kept..filled, 0);
         let read = reader
             .read(&mut buffer[kept..])

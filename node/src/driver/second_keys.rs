@@ -163,13 +163,23 @@ fn converted(store: &Store, own: &Origin, found: &Origin, result: &Reduction) ->
     Some(converted)
 }
 
-/// Records the origin of a result under its key. That has the executor of the result, and so is as private.
+/// Records the origin of a result under its key.
 fn file(store: &Store, open: &Open, result: &Reduction) -> Result<(), Box<dyn std::error::Error>> {
-    let name = ValueName(store.put_bytes(&open.origin.encode()?)?);
-    let outputs = [(ORIGIN.parse()?, OutputObject::File { name, executable: false })].into();
+    let origin = ValueName(store.put_bytes(&open.origin.encode()?)?);
+    file_beside(store, result, open.key, (ORIGIN, origin))
+}
+
+/// Records an object under a key. That has the run and the executor of the result, and so is as private.
+pub(super) fn file_beside(
+    store: &Store,
+    result: &Reduction,
+    key: ThunkName,
+    (tag, name): (&str, ValueName),
+) -> Result<(), Box<dyn std::error::Error>> {
+    let outputs = [(tag.parse()?, OutputObject::File { name, executable: false })].into();
     let nothing = ValueName(store.put_bytes(&[])?);
     let filed =
-        Reduction { thunk: open.key, outputs, stdout: nothing, stderr: nothing, ..result.clone() };
+        Reduction { thunk: key, outputs, stdout: nothing, stderr: nothing, ..result.clone() };
     Ok(store.record(&filed)?)
 }
 

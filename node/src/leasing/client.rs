@@ -38,7 +38,8 @@ pub(crate) enum LeasingRequest {
     Slots(u32),
     /// Leases the thunks of all builds to this member first, while the driver exists.
     Prefer(PeerId),
-    /// Asks other members for the result of a thunk, beginning with this one. There is a reply only if one knows it.
+    /// Asks other members for the result of a thunk, beginning with this one. There is a reply only if one knows it, or
+    /// for the key of a note.
     LookUp(ThunkName, Option<PeerId>),
     /// The same, and then for the result that a second key stands for. A reply for that has the name of the key; the thunk
     /// then waits until the driver stops it, or looks it up again.
@@ -73,6 +74,8 @@ pub(crate) enum LeasingEvent {
     Arrived(Vec<ValueName>),
     /// Kept outputs, perhaps of another driver, are on no machine any more.
     Lost(Vec<ValueName>),
+    /// The look-up of this key has ended. Without an earlier [`Self::Learned`], it has found nothing.
+    LookedUp(ThunkName),
 }
 
 /// A driver's end of the channels.

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::relocation::is_second_key;
 use mesh_protocol::sched::lease::{Input, Leases};
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Time;
@@ -201,6 +202,9 @@ impl LeasingLoop {
         misses: u32,
         known_at: Option<PeerId>,
     ) {
+        if is_second_key(name) {
+            self.requester.runs.send_event(client, LeasingEvent::LookedUp(name));
+        }
         if let Some(ready @ Input::Ready { run, .. }) =
             self.lookups.held.remove(&(client, name)).and_then(|lookup| lookup.ready)
             && self.requester.runs.name(run).is_some()

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::is_secret;
 use crate::limits;
 use crate::peer::PeerId;
-use crate::relocation::COMMON_ROOT;
+use crate::relocation::common_root;
 use crate::thunk::Thunk;
 use crate::wire::admission::Cohort;
 
@@ -117,8 +117,8 @@ impl Audience {
     /// another project, as `make -C` does, and the steps there must not go to volunteers.
     pub fn of_build(&self, root: &Path) -> Self {
         let relocated = match self.project.strip_prefix(root) {
-            Ok(below) => Some(Path::new(COMMON_ROOT).join(below)),
-            Err(_) => root.starts_with(&self.project).then(|| COMMON_ROOT.into()),
+            Ok(below) => Some(Path::new(common_root()).join(below)),
+            Err(_) => root.starts_with(&self.project).then(|| common_root().into()),
         };
         let directories = Some(relocated.into_iter().chain([self.project.clone()]).collect());
         Self { directories: directories.filter(|_| self.has_volunteers), ..self.clone() }
@@ -161,7 +161,7 @@ mod tests {
         let project = PathBuf::from("/src/all/open");
         let audience = Audience { has_volunteers: true, project, ..Audience::default() };
         let of = |root: &str| audience.of_build(root.as_ref()).directories.unwrap();
-        let (common, own) = (Path::new(COMMON_ROOT), audience.project.as_path());
+        let (common, own) = (Path::new(common_root()), audience.project.as_path());
         assert_eq!(of("/src/all/open"), [common, own]);
         assert_eq!(of("/src/all/open/part"), [common, own]);
         assert_eq!(of("/src/all"), [&common.join("open"), own]);

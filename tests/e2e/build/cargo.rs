@@ -158,3 +158,51 @@ fn a_crate_starts_as_soon_as_the_metadata_of_the_one_that_it_uses_exist() {
         }
     }
 }
+
+#[test]
+fn a_colleague_expands_only_the_crates_whose_reads_nobody_has_found() {
+    if !["git", "strace"].into_iter().all(skip::has_program) {
+        return;
+    }
+    let members = TestMesh::on_loopback(2);
+    let build = |member, change: &str, number: &str| {
+        let project = checkout();
+        project.edit(&format!(
+            r#"echo 'pub fn f() -> usize {{ include!("part.rs") + env!("NUMBER").len() }}' > middle/src/lib.rs
+               echo 10 > middle/src/part.rs; {change}"#
+        ));
+        let mut traced = project.command("strace");
+        traced.args(["-f", "-qq", "-etrace=execve", "-s256", "-otrace"]).arg(binary());
+        traced.args(BUILD.split(' ')).env("NUMBER", number).envs(members.home(member).variables());
+        finished(traced.output().unwrap()).ok();
+        let trace = std::fs::read_to_string(project.directory().join("trace")).unwrap();
+        let program = project.directory().join("target/debug/app");
+        let expands =
+            |line: &&str| line.contains("-Zunpretty") && line.contains("middle/src/lib.rs");
+        (
+            trace.lines().any(|it| expands(&it)),
+            finished(project.command(program).output().unwrap()).ok(),
+        )
+    };
+    let further =
+        r#"echo 'include!("more.rs")' > middle/src/part.rs; echo 30 > middle/src/more.rs"#;
+    for (change, number, printed) in [
+        ("true", "1", "11"),
+        ("true", "22", "12"),
+        ("echo 20 > middle/src/part.rs", "1", "21"),
+        (further, "1", "31"),
+        (&*format!("{further}; echo 40 > middle/src/more.rs"), "1", "41"),
+    ] {
+        let both = [0, 1].map(|member| build(member, change, number));
+        assert_eq!(both, [true, false].map(|it| (it, printed.to_owned())), "{change} {number}");
+    }
+}
+
+#[test]
+fn the_program_has_no_marker_that_would_keep_mesh_from_sharing_its_own_build() {
+    let program = std::fs::read(binary()).unwrap();
+    let neutral = "/proc/self/root".repeat(10) + "/proc/self/cwd";
+    for marker in [mesh_protocol::relocation::COMMON_ROOT, &neutral] {
+        assert_eq!(memchr::memmem::find(&program, marker.as_bytes()), None, "{marker}");
+    }
+}

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use memchr::memmem;
 use mesh_protocol::name::ValueName;
-use mesh_protocol::relocation::COMMON_ROOT;
+use mesh_protocol::relocation::common_root;
 use mesh_protocol::thunk::Source;
 
 use super::Context;
@@ -78,7 +78,7 @@ fn moved(bytes: &[u8], root: &str) -> Option<Moved> {
         let comment = words.strip_prefix("/*").and_then(|it| it.strip_suffix("*/"));
         match path.filter(|it| is_below(it, root) && !it.contains('"')) {
             Some(path) if !path[root.len()..].contains(root) => {
-                moved.text += &line.replacen(root, COMMON_ROOT, 1);
+                moved.text += &line.replacen(root, common_root(), 1);
                 moved.paths.push(path.to_owned());
             }
             _ if words.contains(root) || words.contains('\\') => return None,
@@ -104,7 +104,7 @@ mod tests {
         let list = "/* generated */\n\n#pragma GCC system_header\n#ifdef __cplusplus\n#include <map>\n\
                     #include \"/p/a.c\"\n#include \"b.c\"\n#endif // __cplusplus\n";
         let wanted =
-            Moved { text: list.replace("/p", COMMON_ROOT), paths: vec!["/p/a.c".to_owned()] };
+            Moved { text: list.replace("/p", common_root()), paths: vec!["/p/a.c".to_owned()] };
         assert_eq!(moved(list.as_bytes(), "/p"), Some(wanted));
         for other in [
             "char *a = \"/p\";",

@@ -16,7 +16,7 @@ use mesh_protocol::relocation::Installation;
 
 use crate::context::Context;
 use crate::context::texts::ByContent;
-use crate::own_paths::{self, NEUTRAL_ROOT};
+use crate::own_paths::{self, neutral_root};
 use crate::plan::FileSource;
 use crate::reason::{LocalReason, PlanResult};
 
@@ -118,7 +118,7 @@ fn is_mapped(context: &Context<'_>, path: &str, file: &FileSource) -> PlanResult
     let search = |bytes: &[u8]| {
         let own = own_paths::padded(context.view.root().unwrap_or_default());
         let packages = format!("{}/", Installation::Packages.mapped_path());
-        [&own, NEUTRAL_ROOT, &packages].iter().any(|it| has_string(bytes, it))
+        [&own, neutral_root(), &packages].iter().any(|it| has_string(bytes, it))
     };
     Ok(*context.by_content(&context.caches.contents.mapped, path, file, (), search)?)
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use super::ldargs::{Item, LinkLine};
 use super::{ldscript, thin_archive};
 use crate::context::Context;
-use crate::own_paths::NEUTRAL_ROOT;
+use crate::own_paths::neutral_root;
 use crate::path_binding::PathBinding;
 use crate::plan::FileSource;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
@@ -90,7 +90,7 @@ impl<'c, 'a> Libraries<'c, 'a> {
     fn add_needed_directories(&mut self, line: &LinkLine, defaults: &[String]) {
         // The order is that of ld(1), `-rpath-link`.
         let mut given = [&line.needed_directories[..], &line.run_path].concat();
-        given.retain(|directory| !directory.starts_with(NEUTRAL_ROOT));
+        given.retain(|directory| !directory.starts_with(neutral_root()));
         for name in given.is_empty().then_some("LD_RUN_PATH").into_iter().chain(["LD_LIBRARY_PATH"])
         {
             let value = self.context.variable(name).unwrap_or_default();
@@ -199,7 +199,7 @@ impl<'c, 'a> Libraries<'c, 'a> {
         // The linker does not follow a link to the library.
         let origin = self.context.view.path_of(resolved.includer);
         let [given, defaults] = &self.needed_directories;
-        let own = needs.search.iter().filter(|directory| !directory.starts_with(NEUTRAL_ROOT));
+        let own = needs.search.iter().filter(|directory| !directory.starts_with(neutral_root()));
         let directories = given.iter().chain(own).chain(defaults);
         let directories =
             Vec::from_iter(directories.map(|it| expand(it, &origin, needs.machine.1)));

@@ -9,6 +9,7 @@ mod clippy;
 mod editing;
 mod expansion;
 mod native;
+mod notes;
 mod paths;
 mod sources;
 mod tokens;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::probe::ToolBinary;
 use crate::call::options::Invocation;
 use crate::context::Context;
-use crate::own_paths::{self, NEUTRAL_ROOT};
+use crate::own_paths::{self, neutral_root};
 
 /// Option for assemblers that compress debug information by default.
 pub(crate) const UNCOMPRESSED: &str = "-Wa,--nocompress-debug-sections";
@@ -63,7 +63,7 @@ fn is_readable(context: &Context<'_>, options: &[&str]) -> Option<bool> {
     let place = directory.path().to_str()?;
     let (source, object) = (format!("{place}/a.c"), format!("{place}/a.o"));
     std::fs::write(&source, "int f(void) { return 0; }\n").ok()?;
-    let map = format!("-fdebug-prefix-map={place}={NEUTRAL_ROOT}");
+    let map = format!("-fdebug-prefix-map={place}={}", neutral_root());
     let arguments = [options, &["-g", "-w", &map, "-c", "-xc", &source, "-o", &object]].concat();
     context.prober().run(&context.program, &arguments, &context.call.working_directory).ok()?;
     let mut bytes = mesh_store::files::read(object.as_ref(), OBJECT_BYTES_MAX).ok()?;

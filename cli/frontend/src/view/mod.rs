@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 use mesh_protocol::name::ValueName;
-use mesh_protocol::relocation::{COMMON_ROOT, Installations, Relocation};
+use mesh_protocol::relocation::{Installations, Relocation, common_root};
 use mesh_protocol::thunk::{PRELOAD_FILES, Source};
 use object::read::ReadCache;
 
@@ -504,7 +504,7 @@ impl<'v, 'a> Walk<'v, 'a> {
                 ".." => outside = view.parent(outside),
                 name => {
                     let is_missing = |at| view.kind(at, name).is_none();
-                    return *name != COMMON_ROOT[1..]
+                    return *name != common_root()[1..]
                         && is_missing(outside)
                         && is_missing(View::ROOT);
                 }

@@ -122,6 +122,11 @@ impl Files for StoreFiles {
             _ => None,
         }
     }
+
+    fn note(&self, key: ThunkName) -> Option<Vec<u8>> {
+        let note = self.output(key, &mesh_protocol::relocation::NOTE.parse().ok()?)?;
+        self.store.read(note.digest(), mesh_protocol::limits::SHARED_RESULT_BYTES).ok()
+    }
 }
 
 fn file_source(name: ValueName, metadata: &Metadata) -> FileSource {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use mesh_frontend::own_paths::NEUTRAL_ROOT;
+use mesh_frontend::own_paths::neutral_root;
 use mesh_protocol::codec::{Format, Message};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
@@ -148,7 +148,7 @@ impl Project {
         });
         let outputs = thunk.spec().outputs.values().map(|it| self.hash([it.path.as_str(), ""]));
         let marks_of_maps = ["-fdebug-prefix-map", "--remap-path-prefix"].map(|option| {
-            self.hash(["", &format!("{option}={}={NEUTRAL_ROOT}", self.root)]) as u32
+            self.hash(["", &format!("{option}={}={}", self.root, neutral_root())]) as u32
         });
         Step {
             marks_of_maps,

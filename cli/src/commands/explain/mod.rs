@@ -13,7 +13,7 @@ use std::fmt::Display;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use mesh_frontend::own_paths::NEUTRAL_ROOT;
+use mesh_frontend::own_paths::neutral_root;
 use mesh_frontend::{Call, Inode};
 use mesh_protocol::name::{OutputRef, ThunkName, ValueName};
 use mesh_protocol::thunk::{InputMode, OutputObject, Source, Thunk};
@@ -437,7 +437,7 @@ pub(super) fn absolute(file: &Path) -> Result<PathBuf, CliError> {
 fn arguments(thunk: &Thunk) -> (BTreeSet<&String>, BTreeSet<&String>) {
     const MAPS: [&str; 3] = ["-fdebug-prefix-map=", "-fmacro-prefix-map=", "--remap-path-prefix="];
     let words = &thunk.spec().function.arguments;
-    let is_mapped = words.iter().any(|word| word.ends_with(NEUTRAL_ROOT));
+    let is_mapped = words.iter().any(|word| word.ends_with(neutral_root()));
     words.iter().partition(|word| !(is_mapped && MAPS.iter().any(|it| word.starts_with(it))))
 }
 

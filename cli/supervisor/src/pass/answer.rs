@@ -24,6 +24,7 @@ use mesh_watch::process::programs::changes_user;
 use mesh_watch::process::state::{ResourceLimits, has_ended};
 
 use super::local_calls::cause_of;
+use super::notes::TeamFiles;
 use super::pipelining::{Library, notices_of, without_notice};
 use super::saving::this_thread;
 use super::{ExecutionMode, Pass, Reduced, stdin};
@@ -273,7 +274,14 @@ impl Answerer<'_> {
             let ((plan, further), took) = self.pass.on_own_core(|| {
                 let _planning = self.pass.context.events.planning();
                 let started = Instant::now();
-                (way(&self.pass.context.frontends, call, &self.pass.files), started.elapsed())
+                (
+                    way(
+                        &self.pass.context.frontends,
+                        call,
+                        &TeamFiles { pass: self.pass, call, pid },
+                    ),
+                    started.elapsed(),
+                )
             });
             match plan {
                 Plan::Thunk(planned) => {
@@ -313,10 +321,20 @@ impl Answerer<'_> {
         }
     }
 
-    fn step(&self, call: &Call, asked: Asked) -> CallReply {
+    fn step(&self, call: &Call, mut asked: Asked) -> CallReply {
         let pid = asked.origin.pid;
+        let note = asked.parts.take_note().and_then(|(key, bytes)| {
+            Some((asked.planned.thunk.encode().ok()?.0, key, self.pass.files.put(&bytes).ok()?))
+        });
         match self.try_step(call, asked) {
-            Ok(reply) => reply,
+            Ok(reply) => {
+                if let Some((step, key, note)) = note {
+                    self.pass
+                        .runtime
+                        .block_on(self.pass.session.driver().file_note(step, key, note));
+                }
+                reply
+            }
             // The pass has ended while the call was planned.
             Err(_) if self.pass.has_failed() => DOOMED,
             Err(error) => {

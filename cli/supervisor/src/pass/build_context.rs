@@ -268,6 +268,11 @@ impl BuildContext {
         Ok(())
     }
 
+    /// Returns true if the build uses no earlier result.
+    pub(crate) fn revokes_results(&self) -> bool {
+        self.revoked.is_some()
+    }
+
     /// Adds a step that was reused, or that will run.
     pub(crate) fn record_step(&self, step: FinishedStep) {
         self.steps.lock().push(step);

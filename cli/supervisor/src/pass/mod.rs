@@ -22,6 +22,7 @@ mod early;
 mod failures;
 mod links;
 mod local_calls;
+mod notes;
 mod owners;
 mod pipelining;
 mod privileged;
@@ -175,6 +176,7 @@ pub(crate) struct Pass {
     privileged: Waiters,
     /// Locked for reading while a file of the build is written. True once no more may be written.
     is_over: RwLock<bool>,
+    late_notes: notes::LateNotes,
 }
 
 #[derive(Default)]
@@ -225,6 +227,7 @@ impl Pass {
             privileged: Waiters::default(),
             channel: parts.channel,
             is_over: RwLock::default(),
+            late_notes: notes::LateNotes::default(),
         })
     }
 

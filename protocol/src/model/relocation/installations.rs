@@ -1,8 +1,9 @@
 //! Directories outside of the project that move with it, because each user has them at another path.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
-use super::{is_usual, replace_directory};
+use super::{common_root, is_usual, replace_directory};
 use crate::name::ValueName;
 use crate::path::AbsPath;
 
@@ -24,9 +25,12 @@ impl Installation {
     /// It contains [`COMMON_ROOT`](super::COMMON_ROOT), so that one search of an output finds all common paths. It does
     /// not begin with it, because the maps of compilers compare characters, not components.
     pub fn common_path(self) -> &'static str {
+        static PATHS: LazyLock<[String; 2]> = LazyLock::new(|| {
+            ["/mesh-tools", "/mesh-packages"].map(|it| [it, common_root()].concat())
+        });
         match self {
-            Self::Tools => "/mesh-tools/mesh-common-root-b7e2",
-            Self::Packages => "/mesh-packages/mesh-common-root-b7e2",
+            Self::Tools => &PATHS[0],
+            Self::Packages => &PATHS[1],
         }
     }
 

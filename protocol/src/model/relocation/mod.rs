@@ -14,6 +14,7 @@
 
 mod dependencies;
 mod installations;
+pub mod markers;
 mod second_key;
 
 use crate::name::Tag;
@@ -21,10 +22,10 @@ use crate::path::AbsPath;
 use crate::thunk::{Source, Thunk, ThunkSpec};
 use dependencies::Layout;
 pub use installations::{Installation, Installations};
-pub use second_key::{Agreement, ORIGIN, Origin, SecondKey, Verdict, is_second_key};
-
-/// Root directory of every relocated project. No file contains this text by accident.
-pub const COMMON_ROOT: &str = "/mesh-common-root-b7e2";
+pub use markers::{COMMON_ROOT, common_root};
+pub use second_key::{
+    Agreement, NOTE, ORIGIN, Origin, SecondKey, Verdict, is_second_key, key_of_note,
+};
 
 /// Tag of the dependency file that GCC writes with `-MD`. Further ones are called `d.2`, `d.3` and
 /// so on.
@@ -100,7 +101,7 @@ impl Relocation {
     }
 
     /// Replaces all paths that move. An installation may contain the project, but not the reverse.
-    fn text(&self, text: &str) -> String {
+    pub fn text(&self, text: &str) -> String {
         let text = self.replace_root(text);
         if self.installations.are_in(&text) { self.installations.text(&text) } else { text }
     }
@@ -109,7 +110,7 @@ impl Relocation {
     /// where it continues another path: CMake names objects so, if their sources are outside of its
     /// own source directory (`x.dir/home/u/p/a.c.o`).
     fn replace_root(&self, text: &str) -> String {
-        replace_directory(text, self.root.as_str(), COMMON_ROOT, self.is_unique())
+        replace_directory(text, self.root.as_str(), common_root(), self.is_unique())
     }
 
     /// Returns true if the path of the root is so long that another path contains it only on
@@ -130,11 +131,11 @@ impl Relocation {
         let mut replaced = Vec::new();
         let mut rest = text;
         while let Some(at) = find_common_root(rest) {
-            let (text, after) = rest.split_at(at + COMMON_ROOT.len());
+            let (text, after) = rest.split_at(at + common_root().len());
             let mut kinds = Installation::ALL.into_iter();
             let (common, own) = match kinds.find(|it| text.ends_with(it.common_path().as_bytes())) {
                 Some(kind) => (kind.common_path(), self.installations.directory(kind)),
-                None => (COMMON_ROOT, Some(self.root.as_str())),
+                None => (common_root(), Some(self.root.as_str())),
             };
             replaced.extend_from_slice(&text[..text.len() - common.len()]);
             replaced.extend_from_slice(own.unwrap_or(common).as_bytes());
@@ -204,7 +205,7 @@ pub fn is_converted(tag: &Tag) -> bool {
 
 /// Returns the position of [`COMMON_ROOT`] in these bytes.
 pub fn find_common_root(bytes: &[u8]) -> Option<usize> {
-    memchr::memmem::find(bytes, COMMON_ROOT.as_bytes())
+    memchr::memmem::find(bytes, common_root().as_bytes())
 }
 
 /// Returns true for a directory other than `/` whose path all tools write in the same way.

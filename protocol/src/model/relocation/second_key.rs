@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::{COMMON_ROOT, convert_dependencies, moved, replace_directory};
+use super::{common_root, convert_dependencies, moved, replace_directory};
 use crate::codec::{Format, Message};
 use crate::name::{Digest, Tag, ThunkName, ValueName};
 use crate::path::AbsPath;
@@ -16,6 +16,9 @@ use crate::thunk::{Input, Reduction, Thunk};
 
 /// Tag of the only output under a second key, which is an encoded [`Origin`].
 pub const ORIGIN: &str = "origin";
+
+/// Tag of the only output under the key of a note.
+pub const NOTE: &str = "note";
 
 /// Name of every build directory in a second key.
 const ANY_BUILD: &str = "/mesh-build-b7e2";
@@ -29,6 +32,11 @@ const KEY_LENGTH: u64 = 2;
 /// Returns true for a second key, whose entry in a memo is no result of its own.
 pub fn is_second_key(name: ThunkName) -> bool {
     name.digest().length == KEY_LENGTH
+}
+
+/// Returns the key of a *note*, which tells other checkouts how to plan a step. It is kept like a second key of the result.
+pub fn key_of_note(digest: Digest) -> ThunkName {
+    ThunkName(Digest { length: KEY_LENGTH, ..digest })
 }
 
 /// The parts of a step that its second key leaves out.
@@ -64,8 +72,9 @@ impl SecondKey {
     /// `is_left` by a path with `..`.
     pub fn omit_build(&mut self, below_root: &str, is_left: bool) {
         let parent = below_root.rsplit_once('/').filter(|_| is_left).map_or("", |it| it.0);
-        let any = format!("{COMMON_ROOT}{parent}{ANY_BUILD}{}", if is_left { "-left" } else { "" });
-        self.build = Some((format!("{COMMON_ROOT}{below_root}"), any));
+        let any =
+            format!("{}{parent}{ANY_BUILD}{}", common_root(), if is_left { "-left" } else { "" });
+        self.build = Some(([common_root(), below_root].concat(), any));
     }
 
     /// Replaces the build directory in all paths of a relocated text.
@@ -87,7 +96,7 @@ impl SecondKey {
         if let Some((root, digest)) = &self.project {
             let is_own = |path: &AbsPath| {
                 let mut rests =
-                    [root.as_str(), COMMON_ROOT].map(|it| path.as_str().strip_prefix(it));
+                    [root.as_str(), common_root()].map(|it| path.as_str().strip_prefix(it));
                 rests.iter_mut().flatten().any(|rest| rest.is_empty() || rest.starts_with('/'))
             };
             spec.inputs.retain(|path, _| !is_own(path));
@@ -186,7 +195,7 @@ impl Origin {
                 .map(String::into_bytes);
         }
         // Assembler in a source can ask for debug information, which has the working directory after a mapped root.
-        let below_root = other.strip_prefix(COMMON_ROOT)?.as_bytes();
+        let below_root = other.strip_prefix(common_root())?.as_bytes();
         let mut ends =
             memchr::memmem::find_iter(&bytes, below_root).map(|at| at + below_root.len());
         (!ends.any(|end| matches!(bytes.get(end), Some(b'/' | 0)))).then_some(bytes)
@@ -196,6 +205,7 @@ impl Origin {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::relocation::COMMON_ROOT;
     use crate::relocation::tests::compile;
     use crate::thunk::Usage;
 
@@ -206,7 +216,7 @@ mod tests {
     /// Returns the key and the origin of a compile in a build directory.
     fn keyed(build: &str, header: &str, toolchain: &str, is_left: bool) -> (ThunkName, Origin) {
         let path = |rest: &str| format!("{COMMON_ROOT}{rest}").parse::<AbsPath>().unwrap();
-        let mut spec = compile(COMMON_ROOT, "cc").spec().clone();
+        let mut spec = compile(common_root(), "cc").spec().clone();
         spec.function.working_directory = path(build);
         spec.function.arguments = vec!["cc".to_owned(), format!("-I{}", path(build))];
         spec.inputs.insert(AbsPath::root(), Input::tree(value(toolchain)));

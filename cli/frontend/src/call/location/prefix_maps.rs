@@ -1,6 +1,6 @@
 //! Options that replace the beginning of paths in the output (manual of GCC, `-ffile-prefix-map`).
 
-use mesh_protocol::relocation::{COMMON_ROOT, Relocation};
+use mesh_protocol::relocation::{Relocation, common_root};
 
 /// Options for the paths in debug information.
 pub(super) const DEBUG_MAPS: &[&str] = &["-ffile-prefix-map=", "-fdebug-prefix-map="];
@@ -38,7 +38,7 @@ pub(crate) fn unstable_map<'w, 'p, P: Iterator<Item = &'p str>>(
             // GCC splits at the last `=`, and clang at the first.
             _ if new.contains('=') || new.contains(root) => true,
             _ if old == root => paths().any(extends_root),
-            _ => root.starts_with(old) || COMMON_ROOT.starts_with(old),
+            _ => root.starts_with(old) || common_root().starts_with(old),
         })
     })
 }

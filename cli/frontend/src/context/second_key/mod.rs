@@ -7,6 +7,7 @@ pub(crate) mod unit;
 
 use std::sync::Arc;
 
+use mesh_protocol::name::ThunkName;
 use mesh_protocol::relocation::SecondKey;
 use mesh_protocol::thunk::Thunk;
 
@@ -20,9 +21,15 @@ pub struct KeyParts {
     /// The toolchain, unless the step reads one of its general libraries, or uses it for its output.
     pub(crate) closure: Option<Arc<Closure>>,
     pub(crate) unit: Option<Unit>,
+    pub(crate) note: Option<(ThunkName, Vec<u8>)>,
 }
 
 impl KeyParts {
+    /// Takes what would spare other checkouts a part of this plan, with its key. File it when the step has a result.
+    pub fn take_note(&mut self) -> Option<(ThunkName, Vec<u8>)> {
+        self.note.take()
+    }
+
     pub(crate) fn key(
         &self,
         thunk: &Thunk,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
 use mesh_protocol::name::{Digest, Hasher, ValueName};
-use mesh_protocol::relocation::{COMMON_ROOT, SecondKey};
+use mesh_protocol::relocation::{SecondKey, common_root};
 
 use super::essence::{self, Definition, Essence, Word, add};
 use crate::call::table::{self, Meaning};
@@ -148,7 +148,7 @@ impl Unit {
     fn digest(&self, key: &SecondKey, texts: &[Arc<Essence>], uses: Option<&Uses>) -> Digest {
         let moved = |path: &str| match path.strip_prefix(&*self.root) {
             Some(rest) if rest.is_empty() || rest.starts_with('/') => {
-                key.text(&[COMMON_ROOT, rest].concat())
+                key.text(&[common_root(), rest].concat())
             }
             _ => path.to_owned(),
         };

@@ -1,7 +1,7 @@
 //! Files that a compiler reads because of options or by their names: precompiled headers, profiles and
 //! directories of headers.
 
-use mesh_protocol::relocation::COMMON_ROOT;
+use mesh_protocol::relocation::common_root;
 
 use super::CompilerKind;
 use crate::call::options::{Invocation, SYSROOT};
@@ -60,7 +60,7 @@ pub(super) fn check_directories(
     let is_shortened = |path: &String| {
         let found = context.view.resolve(context.cwd, path);
         let rest = found.and_then(|found| found.real.strip_prefix(root).map(str::len));
-        rest.is_some_and(|rest| root.len().min(COMMON_ROOT.len()) + rest < path.len())
+        rest.is_some_and(|rest| root.len().min(common_root().len()) + rest < path.len())
     };
     let system = call.system.iter().chain(&call.after).chain(defaults);
     if root != "/" && system.filter(|path| !path.starts_with('/')).any(is_shortened) {

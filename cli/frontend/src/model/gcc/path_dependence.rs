@@ -4,7 +4,7 @@ use super::CompilerKind;
 use crate::call::location::{self, FileNameUses, Found, prefix_maps};
 use crate::call::options::{Invocation, Language, Mode};
 use crate::context::Context;
-use crate::own_paths::{self, NEUTRAL_ROOT};
+use crate::own_paths::{self, neutral_root};
 use crate::path_binding::{PathBinding, PathMapping, PathRemedy, PathUse};
 use crate::scan::BuiltIns;
 use crate::toolchain::debug_format::{self, DebugFormat};
@@ -29,7 +29,7 @@ impl Maps {
         };
         // gfortran warns about the option for macros.
         let macros = if call.has_fortran_source() { Vec::new() } else { options("macro", ".") };
-        Self { macros, debug: options("debug", NEUTRAL_ROOT) }
+        Self { macros, debug: options("debug", neutral_root()) }
     }
 }
 

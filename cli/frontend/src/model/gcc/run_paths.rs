@@ -1,6 +1,6 @@
 //! Gives the run paths of a link the [neutral root](crate::own_paths), so that copies of a project share it.
 
-use crate::own_paths::{NEUTRAL_ROOT, shortened};
+use crate::own_paths::{neutral_root, shortened};
 
 const OPTION: &str = "-Wl,";
 
@@ -43,7 +43,7 @@ pub(super) fn search_option(directories: &str) -> String {
 /// Returns `None` if a build could not turn the list back into the given one.
 fn neutral_list(list: &str, root: &str) -> Option<String> {
     let entries = list.split(':').map(|entry| match entry.strip_prefix(root) {
-        Some(rest) if rest.is_empty() || rest.starts_with('/') => format!("{NEUTRAL_ROOT}{rest}"),
+        Some(rest) if rest.is_empty() || rest.starts_with('/') => [neutral_root(), rest].concat(),
         _ => entry.to_owned(),
     });
     let neutral = Vec::from_iter(entries).join(":");
@@ -58,7 +58,7 @@ mod tests {
     fn run_paths_in_the_project_become_neutral_in_every_spelling() {
         let map = |line: &str| {
             let words = Vec::from_iter(line.split(' ').map(str::to_owned));
-            Some(neutral(&words, "/p")?.join(" ").replace(NEUTRAL_ROOT, "@"))
+            Some(neutral(&words, "/p")?.join(" ").replace(neutral_root(), "@"))
         };
         for (line, wanted) in [
             (

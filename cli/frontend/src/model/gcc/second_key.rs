@@ -10,7 +10,7 @@ use crate::call::location;
 use crate::call::options::Language;
 use crate::context::Context;
 use crate::context::second_key::unit::{Role, Unit, UnitFile};
-use crate::own_paths::NEUTRAL_ROOT;
+use crate::own_paths::neutral_root;
 use crate::scan::search::{self, SearchLanguage};
 use crate::view::is_below;
 
@@ -24,8 +24,9 @@ impl Compile<'_> {
         environment: &mut BTreeMap<String, String>,
     ) -> bool {
         let Self { kind, call, words, .. } = *self;
-        let is_map =
-            |word: &String| word.starts_with("-fdebug-prefix-map=") && word.ends_with(NEUTRAL_ROOT);
+        let is_map = |word: &String| {
+            word.starts_with("-fdebug-prefix-map=") && word.ends_with(neutral_root())
+        };
         let is_unused = maps.iter().any(is_map)
             && location::debugs(call, words)
             && kind.diagnostics(call).is_some()
@@ -39,7 +40,7 @@ impl Compile<'_> {
         if is_unused {
             // Compilers take the directory from this variable. No other path begins with this spelling of it.
             let spelling = format!("{}/./.", context.view.path_of(context.cwd));
-            maps.push(format!("-fdebug-prefix-map={spelling}={NEUTRAL_ROOT}"));
+            maps.push(format!("-fdebug-prefix-map={spelling}={}", neutral_root()));
             environment.insert("PWD".to_owned(), spelling);
         }
         is_unused

@@ -10,6 +10,7 @@ mod record;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -116,6 +117,15 @@ impl Reads {
             }
         }
         Ok(())
+    }
+}
+
+/// Returns the other place of a module: `a/mod.rs` for `a.rs`, and the reverse. rustc looks at both,
+/// and rejects a module that has both.
+pub(super) fn other_module_file(path: &Path) -> Option<PathBuf> {
+    match path.ends_with("mod.rs") {
+        true => Some(path.parent()?.with_extension("rs")),
+        false => (path.extension()? == "rs").then(|| path.with_extension("").join("mod.rs")),
     }
 }
 

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::expansion::Reads;
 use crate::call::rustc::{Arguments, Product};
 use crate::context::Context;
-use crate::own_paths::{self, NEUTRAL_ROOT};
+use crate::own_paths::{self, neutral_root};
 use crate::path_binding::{PathBinding, PathMapping, PathUse};
 use crate::toolchain::probe::ToolBinary;
 
@@ -26,6 +26,10 @@ pub(super) struct Sights {
 }
 
 impl Sights {
+    pub(super) fn has_path(self) -> bool {
+        self.root || self.installation
+    }
+
     /// Examines the expanded code of a crate, and the variables that procedural macros have read.
     pub(super) fn of(context: &Context<'_>, code: &str, variables: &BTreeSet<String>) -> Self {
         let texts = || variables.iter().filter_map(|name| context.variable(name)).chain([code]);
@@ -145,7 +149,7 @@ impl Crate<'_> {
         let stays = is_asked || sights.installation && (is_exact || reads_installation);
         view.pin_if(stays);
         let maps = context
-            .mapped_directories(NEUTRAL_ROOT)
+            .mapped_directories(neutral_root())
             .into_iter()
             .filter(|(old, _)| !stays || *old == root);
         let maps = maps.chain(relative.iter().map(|(old, new)| (*old, new.as_str())));

@@ -1,19 +1,21 @@
-//! Sources of a crate: from its [tokens], from its [expansion], or from an earlier answer that still holds.
+//! Sources of a crate: from its [tokens], from a [note](super::notes), from its [expansion], or from an earlier answer that still holds.
 //!
 //! An expansion reads the same again while the call, the crates that it loads, and all that it has
 //! read are the same. The digest of all this is its *state*. The [disk cache](crate::disk_cache) has the state of each call
 //! and the names that it has read, but no value.
 
+use std::cell::Cell;
 use std::fmt::Write as _;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::SystemTime;
 
 use mesh_protocol::name::Digest;
 use mesh_protocol::thunk::Source;
 use mesh_store::{files, times};
 
-use super::expansion::{self, GUARD, Reads};
+use super::expansion::{self, GUARD, Reads, other_module_file};
+use super::notes::Notes;
 use super::{OF_THE_COMPILER, paths, tokens};
 use crate::call::rustc::Arguments;
 use crate::context::Context;
@@ -42,11 +44,21 @@ pub(super) fn add(
     let call = format!("{:?}", (&context.program, &context.call.working_directory, words, moved));
     let key = Digest::of(call.as_bytes());
     let base = base_of(context, call)?;
-    let look = || match (!is_linter).then(|| read_tokens(context, arguments)).flatten() {
-        Some(reads) => Ok(reads),
-        None => context.caches.expansions.run(|| expansion::run(context, words)),
+    let note = Cell::new(None);
+    let look = || {
+        note.set(None);
+        if let Some(reads) = (!is_linter).then(|| read_tokens(context, arguments)).flatten() {
+            return Ok(reads);
+        }
+        let notes = Notes::of(context, words, &arguments.source);
+        notes.as_ref().map_or(Err(None), Notes::find).or_else(|free| {
+            let reads = context.caches.expansions.run(|| expansion::run(context, words))?;
+            note.set(free.zip(notes.and_then(|it| it.encode(&reads))));
+            Ok(reads)
+        })
     };
     let (state, reads) = find(context, look, &base, key)?;
+    context.key_parts.borrow_mut().note = note.take();
     for path in &reads.files {
         let resolved = context.resolve(path)?;
         context.check_embedded(&resolved.real)?;
@@ -139,15 +151,6 @@ fn content_of(path: &Path, file: &FileSource) -> PlanResult<String> {
     match file.source {
         Source::Value(name) => Ok(name.digest().hex()),
         Source::Output(_) => Err(FrontendError::NeedsContent(vec![path.to_owned()])),
-    }
-}
-
-/// Returns the other place of a module: `a/mod.rs` for `a.rs`, and the reverse. rustc looks at both,
-/// and rejects a module that has both.
-fn other_module_file(path: &Path) -> Option<PathBuf> {
-    match path.ends_with("mod.rs") {
-        true => Some(path.parent()?.with_extension("rs")),
-        false => (path.extension()? == "rs").then(|| path.with_extension("").join("mod.rs")),
     }
 }
 
