@@ -296,6 +296,18 @@ fn crates_are_shared_unless_they_compute_with_a_path() {
 }
 
 #[test]
+fn a_crate_that_embeds_generated_data_is_shared_although_it_asks_for_places() {
+    let mut files = workspace(["used::place()", "1", "1"], "");
+    let included = r#"include!(concat!(env!("MADE"), "/made.rs"));"#;
+    let embedded = r#"pub fn made<T>(_: usize) { println!("{:?}", include_bytes!(concat!(env!("MADE"), "/data"))) }"#;
+    for (_, text) in &mut files {
+        *text =
+            text.replace(included, embedded).replace("cp ../made.rs .", r"printf '\377' > data");
+    }
+    assert_eq!(compare(DEBUG, &files, RUN), (0, 3));
+}
+
+#[test]
 fn drawn_crates_see_the_paths_of_a_plain_build() {
     let mut random = Random::new();
     let values = [

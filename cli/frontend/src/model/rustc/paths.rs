@@ -138,8 +138,13 @@ impl Crate<'_> {
         }
         let is_asked = is_exact && (sights.caller || !self.loads_mapped);
         let is_own_library = relocation.is_in(&directory) && !self.is_program();
+        // Only code has places that a program can ask for. A file that is no UTF-8 is embedded data.
+        let is_absolute_code = |file: &String| {
+            relative_map(root, &directory, file).is_some()
+                && !view.read(file).is_ok_and(|it| std::str::from_utf8(&it).is_err())
+        };
         if is_asked
-            && (!relative.is_empty()
+            && (self.reads.files.iter().any(is_absolute_code)
                 || is_own_library && (sights.caller || !exports_relative_places(context)))
         {
             return Err(PathBinding::RustFileName);
