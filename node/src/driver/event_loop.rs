@@ -142,8 +142,12 @@ impl DriverLoop {
             LeasingEvent::Learned(key, _, by) if is_second_key(key) => {
                 let Some(name) = self.second_keys.step_of(key) else { return };
                 let Some(outputs) = self.second_keys.find(name) else {
-                    // The node holds the run until a look-up has failed.
-                    return self.executors.send(LeasingRequest::LookUp(name, None));
+                    // The node holds the run until a look-up has failed, and has not expected its result meanwhile.
+                    self.executors.send(LeasingRequest::LookUp(name, None));
+                    if !self.second_keys.is_sample(name) {
+                        self.share_result(name);
+                    }
+                    return;
                 };
                 self.gate.on_result(name, &outputs);
                 self.events.emit(&Event::Learned(name, by));
@@ -173,8 +177,8 @@ impl DriverLoop {
         {
             self.gate.on_result(name, outputs);
             let is_confirmed = self.second_keys.on_result(name);
-            if let Some(key) = self.second_keys.key_of(name) {
-                [name, key].into_iter().for_each(|entry| self.share(name, entry));
+            if self.second_keys.is_sample(name) {
+                self.share_result(name);
             }
             if is_confirmed {
                 // The sample has confirmed the result that was found, which therefore counts as reused.
@@ -188,6 +192,14 @@ impl DriverLoop {
         }
         self.executors.settle(run);
         self.apply(Input::Ended(run, end));
+    }
+
+    /// Lets the node attest and copy the result of a thunk, and its second key. Call it before the run: a build may end
+    /// before the node has read its last messages.
+    fn share_result(&mut self, name: ThunkName) {
+        for entry in [name].into_iter().chain(self.second_keys.key_of(name)) {
+            self.share(name, entry);
+        }
     }
 
     /// Lets the node attest and copy an entry of the memo that the run of a thunk makes.
@@ -314,9 +326,9 @@ impl DriverLoop {
                 let command = self.commands.get(&name).copied();
                 // The recorder checks each file of a command.
                 let is_withheld = command.is_none() && !self.gate.admit(name, &thunk);
-                // A second key may still yield the result of another member, which this one must not attest.
-                if command.is_none() && self.second_keys.key_of(name).is_none() {
-                    self.share(name, name);
+                // A sample may give way to the result of another member, which this one must not attest.
+                if command.is_none() && !self.second_keys.is_sample(name) {
+                    self.share_result(name);
                 }
                 self.executors.start(run, (name, thunk), level, command, is_withheld);
             }

@@ -151,6 +151,10 @@ impl LeasingLoop {
         first: Option<PeerId>,
         second_key: Option<ThunkName>,
     ) {
+        // The driver may have refused what a second key has led to.
+        if second_key.is_none() {
+            self.executor.records.iter().for_each(|it| it.expect_foreign(name, false));
+        }
         let has_copies = || self.executor.records.as_ref().is_some_and(Records::has_copies);
         if (self.has_others() || has_copies()) && self.keeper_of(client, name).is_none() {
             self.lookups.push(client, name, first);
@@ -252,6 +256,9 @@ impl LeasingLoop {
         }
         let lookup = self.lookups.held.get(&(client, name));
         let learned = if let Found::ByKey(key, _) = found { key } else { name };
+        if learned != name {
+            self.executor.records.iter().for_each(|it| it.expect_foreign(name, true));
+        }
         match found {
             Found::Adopted(reduction) | Found::ByKey(_, reduction) => {
                 let by = sign::peer_of(&reduction.executor);

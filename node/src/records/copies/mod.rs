@@ -291,6 +291,18 @@ impl Records {
         }
     }
 
+    /// Notes whether a build will record the result of another member as that of this thunk, which is then not attested.
+    pub(crate) fn expect_foreign(&self, thunk: ThunkName, is_foreign: bool) {
+        let Some(copies) = self.shared.copies.get() else { return };
+        if is_foreign {
+            return copies.on_adopted(thunk);
+        }
+        let expected = &mut copies.news.lock().expected;
+        if matches!(expected.get(&thunk), Some(None)) {
+            expected.remove(&thunk);
+        }
+    }
+
     /// Notes that outputs of another member's thunk stay here. That member gets them when this node leaves.
     pub(crate) fn hold_for(&self, thunk: ThunkName, requester: PeerId) {
         if let Some(copies) = self.shared.copies.get() {
