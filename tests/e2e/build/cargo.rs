@@ -152,10 +152,8 @@ fn a_crate_starts_as_soon_as_the_metadata_of_the_one_that_it_uses_exist() {
         assert_eq!(counts(&built).2, local, "{}", report.reasons());
         let program = project.directory().join("target/debug/app");
         assert_eq!(finished(project.command(program).output().unwrap()).ok(), "11");
-        if local.is_empty() {
-            let plain = project.build(With::Plain, "cargo build --offline").ok();
-            assert!(!plain.finished.stderr.contains("Compiling"), "{}", plain.finished.stderr);
-        }
+        let plain = project.build(With::Plain, "cargo build --offline").ok();
+        assert!(!plain.finished.stderr.contains("Compiling"), "{}", plain.finished.stderr);
     }
 }
 

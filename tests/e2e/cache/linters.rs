@@ -17,7 +17,7 @@ fn write(checkouts: &Checkouts, name: &str) {
             ("CMakeLists.txt", CMAKE),
             ("inc/h.h", "static inline int in_header(int a) { if (a) return 1; return 0; }\n"),
             ("src/a.cc", "#include <vector>\n#include \"h.h\"\n// TODO: less\nint a(std::vector<int> v) { if (v[0]) return 2; return 0; }\n"),
-            ("src/b.c", "#include <stdio.h>\n#ifdef __clang_analyzer__\n#include <h.h>\n#endif\nint b;\n"),
+            ("src/b.c", "#include <limits.h>\n#ifdef __clang_analyzer__\n#include <h.h>\n#endif\nint b;\n"),
         ],
     );
 }
@@ -68,6 +68,23 @@ fn another_checkout_reuses_the_lints_of_cmake_unless_its_configuration_sees_the_
     assert_eq!(both(".clang-tidy", &format!("{CHECKS},google-readability-todo'\n")), separate);
     both(".clang-tidy", &format!("{CHECKS}'\nWarningsAsErrors: '*'\n"));
     assert!(checkouts.said(&user, "the-second", "cat meshed").contains("failed"));
+}
+
+#[test]
+fn a_lint_sees_the_real_path_in_the_name_of_its_file() {
+    if !has_tools() {
+        return;
+    }
+    let (user, checkouts) = (MeshHome::new(), Checkouts::new());
+    for name in ["first", "the-second"] {
+        checkouts
+            .write(name, [("a.cc", "char q[sizeof __FILE__];\nchar f() { return q[999]; }\n")]);
+        let tidy = "clang-tidy $PWD/a.cc --";
+        let line = format!(
+            "{tidy} > plain; mesh build --report $REPORT -- {tidy} > meshed; grep 999 plain; diff plain meshed"
+        );
+        assert_eq!(checkouts.counts(&user, name, &line), (1, 0));
+    }
 }
 
 #[test]

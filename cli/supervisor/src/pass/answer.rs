@@ -455,17 +455,19 @@ impl Answerer<'_> {
     ) -> Result<CallReply, BuildError> {
         let Library { call, step, .. } = *library;
         let (reduced, announced) = library.reduce();
-        let rest = match announced.map(|it| library.rest(&reduced, it)) {
-            None => return self.answer_reduced(call, (step, &step.outputs), origin, reduced),
-            Some(Ok(rest)) => rest,
-            Some(Err(done)) => return Ok(CallReply::Done(done)),
+        let Some(announced) = announced else {
+            return self.answer_reduced(call, (step, &step.outputs), origin, reduced);
+        };
+        let rest = match library.rest(&reduced, announced) {
+            Ok(rest) => rest,
+            Err(done) => return Ok(CallReply::Done(done)),
         };
         let done = match self.answer_reduced(call, (step, &rest), origin, reduced) {
             Ok(CallReply::Done(done)) => done,
-            Ok(CallReply::Report { reason, .. }) => library.run_here(&reason),
+            Ok(CallReply::Report { reason, .. }) => library.run_here(announced, &reason),
             Err(error) if !self.pass.has_failed() => {
                 self.local(call, origin.pid, LocalCause::Error, &error);
-                library.run_here(&error.to_string())
+                library.run_here(announced, &error.to_string())
             }
             other => return other,
         };

@@ -78,6 +78,10 @@ impl Library<'_> {
         }
     }
 
+    fn metadata(&self) -> Option<&PlannedOutput> {
+        self.step.outputs.iter().find(|it| it.tag.as_str() == METADATA)
+    }
+
     /// Returns `None` if the step ends first.
     fn wait_for_metadata(&self) -> Option<ValueName> {
         let pass = self.pass;
@@ -104,7 +108,7 @@ impl Library<'_> {
     fn announce(&self, name: ValueName) -> Option<ValueName> {
         let Self { pass, step, mut notices, .. } = *self;
         let store = &pass.context.store;
-        let output = step.outputs.iter().find(|it| it.tag.as_str() == METADATA)?;
+        let output = self.metadata()?;
         let mut part = Reduction {
             thunk: step.name,
             outputs: [(output.tag.clone(), OutputObject::File { name, executable: false })].into(),
@@ -130,9 +134,11 @@ impl Library<'_> {
     }
 
     /// Runs the tool outside of a sandbox with the arguments of the thunk, which give the crate the announced hash.
-    pub(super) fn run_here(&self, reason: &str) -> Done {
+    pub(super) fn run_here(&self, announced: ValueName, reason: &str) -> Done {
         let (pass, call) = (self.pass, self.call);
         pass.runtime.block_on(pass.quiesce(reason));
+        let metadata = self.metadata().map(|it| &it.path);
+        let written = metadata.and_then(|it| it.metadata().ok()?.modified().ok());
         let variables = call.environment.iter().filter(|it| !JOBSERVER.contains(&it.0.as_str()));
         let mut tool = Command::new(&call.program);
         tool.args(self.thunk.spec().function.arguments.iter().skip(1)).env_clear().envs(variables);
@@ -141,6 +147,12 @@ impl Library<'_> {
         {
             Ok(ended) => {
                 if ended.status.success() {
+                    // The crates that have read the same metadata meanwhile are up to date.
+                    if let Some((path, time)) = metadata.zip(written)
+                        && std::fs::read(path).is_ok_and(|it| ValueName::of(&it) == announced)
+                    {
+                        let _ = File::open(path).and_then(|it| it.set_modified(time));
+                    }
                     pass.context.console.note(&format_args!(
                         "{}: succeeded locally, but {reason}",
                         self.step.description

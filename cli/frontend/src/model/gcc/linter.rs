@@ -136,7 +136,10 @@ pub(in crate::model) fn plan_lint(
         let given = variables.filter_map(|name| context.call.environment.get_key_value(*name));
         environment.extend(given.map(|(name, value)| (name.clone(), value.clone())));
     }
+    // Unlike an object, its result does not show whether the code has computed with a path.
+    let uses = context.file_name_uses;
     if is_found_by_place
+        || uses.has_moving_paths && (uses.is_named || uses.is_in_types)
         || lint.has_line_filter
         || has_check(CHECK_OF_PATH)
         || filters_by_path(&context, &call, &settings, &lint)
