@@ -144,7 +144,7 @@ fn restore_stream(
     }
 }
 
-/// Returns true if an object contains [`COMMON_ROOT`].
+/// Returns true if an object contains the [common root](common_root).
 pub(crate) fn contains_common_root(store: &Store, name: ValueName) -> Result<bool, StoreError> {
     /// Number of bytes that are searched at once.
     const PIECE: u64 = 256 * 1024;
