@@ -16,7 +16,7 @@ fn write(checkouts: &Checkouts, name: &str) {
         [
             ("CMakeLists.txt", CMAKE),
             ("inc/h.h", "static inline int in_header(int a) { if (a) return 1; return 0; }\n"),
-            ("src/a.cc", "#include <vector>\n#include \"h.h\"\n// TODO: less\nint a(std::vector<int> v) { if (v[0]) return 2; return 0; }\n"),
+            ("src/a.cc", "#include <initializer_list>\n#include \"h.h\"\n// TODO: less\nint a(std::initializer_list<int> v) { if (v.size()) return 2; return 0; }\n"),
             ("src/b.c", "#include <limits.h>\n#ifdef __clang_analyzer__\n#include <h.h>\n#endif\nint b;\n"),
         ],
     );

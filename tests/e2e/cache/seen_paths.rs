@@ -304,6 +304,9 @@ fn a_crate_that_embeds_generated_data_is_shared_although_it_asks_for_places() {
         *text =
             text.replace(included, embedded).replace("cp ../made.rs .", r"printf '\377' > data");
     }
+    // The crate that asks keeps the path of its packages, so the checkouts need the same ones.
+    let (_, script) = files.last_mut().unwrap();
+    script.insert_str(0, "above=${R%/builder}; export CARGO_HOME=${above%/a/colleague*}/cargo\n");
     assert_eq!(compare(DEBUG, &files, RUN), (0, 3));
 }
 
