@@ -51,7 +51,11 @@ impl fmt::Display for WaitReason {
 pub(super) fn eligible(s: &Schedule, task: &Task, to: &Claimant) -> Result<(), WaitReason> {
     admitted(s, task, to)?;
     let is_barred = match &task.unconfirmed {
-        Some(first) => first.is_open && (first.peer == to.peer || is_repeated_here(s, task, to)),
+        Some(first) => {
+            let is_of_worker = first.peer.is_some();
+            first.is_open
+                && (first.peer == to.peer || is_of_worker && is_repeated_here(s, task, to))
+        }
         None => to.standing.health == Health::Suspect,
     };
     if is_barred || s.record.has_failed(task.name, to.peer) && others(s, task, to).next().is_some()
