@@ -173,11 +173,7 @@ fn service(tool: &OsStr) -> Result<(PathBuf, PathBuf), CliError> {
         false => std::env::current_dir(),
     };
     let start = start.map_err(CliError::io("."))?;
-    let root = mesh_recorder::root_of(&start);
-    let settings = send_settings(&root)?;
-    if start != root && send_settings(&start)? != settings {
-        return Err(CliError::new(exit::USAGE, "this directory has settings of its own"));
-    }
+    let (root, settings) = scope_of(&start)?;
     let socket = socket_of(&home, &root, &settings);
     if socket.as_os_str().len() >= SOCKET_PATH_BYTES {
         return Err(CliError::new(exit::USAGE, "the path of MESH_HOME is too long for a socket"));
@@ -190,6 +186,15 @@ fn service(tool: &OsStr) -> Result<(PathBuf, PathBuf), CliError> {
     }
     let program = mesh_supervisor::program_for_calls(&home).map_err(CliError::io(&home))?;
     Ok((program, socket))
+}
+
+/// Returns the outermost directory of its project that has the settings of `start`, and these.
+fn scope_of(start: &Path) -> Result<(PathBuf, String), CliError> {
+    let (root, settings) = (mesh_recorder::root_of(start), send_settings(start)?);
+    let inner = Vec::from_iter(start.ancestors().take_while(|it| it.starts_with(&root)));
+    let has_them = |it: &&Path| *it == start || send_settings(it).is_ok_and(|it| it == settings);
+    let scope = inner.into_iter().rev().find(has_them).unwrap_or(start);
+    Ok((scope.to_owned(), settings))
 }
 
 /// Describes the settings for what leaves this machine from a directory, and for its paths. A change of them applies to the next call.

@@ -271,6 +271,9 @@ pub fn target() -> PathBuf {
 fn new_place() -> tempfile::TempDir {
     let temporary = target().join("tmp");
     fs::create_dir_all(&temporary).expect("target/tmp can be made");
+    // Keeps the settings of this checkout away from the projects, which run with the defaults.
+    let settings = temporary.join(".mesh.toml");
+    File::options().append(true).create(true).open(settings).expect("a file can be made");
     // Not below /tmp, because mesh treats sources there as probes.
     let place = tempfile::Builder::new().prefix("project").tempdir_in(temporary);
     place.expect("a temporary directory can be made")

@@ -48,7 +48,7 @@ pub use context::projects::{PROJECT_FILE, VERSION_CONTROL, other_project_at_or_b
 pub use context::second_key::KeyParts;
 use context::{Caches, Context, HeaderDiscovery};
 pub use diagnostics::{DiagnosticFormat, StaleObject, TerminalInfo};
-pub use model::width_argument;
+pub use model::{JOBSERVER, width_argument};
 pub use overwrite::{OverwriteMode, has_default_acl};
 pub use path_binding::{
     CROSSES_ROOT, PathBinding, PathMapping, PathRemedy, RELATIVE_NAMES, RUN_PATH,

@@ -104,7 +104,7 @@ pub(crate) fn serve_calls(args: &ServeCallsArgs) -> Result<u8, CliError> {
     let options = BuildOptions {
         mode: ExecutionMode::Eager,
         bind: false,
-        root: Some(args.root.clone()),
+        root: Some(mesh_recorder::root_of(&args.root)),
         service: Some(service),
         offers: None,
         // The environment of this process is only that of the first call.

@@ -8,14 +8,9 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
 use mesh_protocol::name::{ThunkName, ValueName};
+use mesh_protocol::relocation::{RUST_ARCHIVE, RUST_METADATA};
 use mesh_protocol::thunk::Thunk;
 use mesh_store::Store;
-
-/// Tag of the metadata among the outputs of a crate.
-pub const METADATA: &str = "metadata";
-
-/// Tag of its code.
-pub const ARCHIVE: &str = "archive";
 
 /// End of the line with which rustc announces the metadata.
 pub const NOTICE_END: &str = "\"emit\":\"metadata\"}\n";
@@ -23,7 +18,7 @@ pub const NOTICE_END: &str = "\"emit\":\"metadata\"}\n";
 /// Returns the position of the metadata among the outputs of a thunk, if it also generates code.
 pub fn position(thunk: &Thunk) -> Option<usize> {
     let position = |wanted| thunk.spec().outputs.keys().position(|tag| tag.as_str() == wanted);
-    position(ARCHIVE).and(position(METADATA))
+    position(RUST_ARCHIVE).and(position(RUST_METADATA))
 }
 
 /// Returns the metadata that a running thunk has written.
@@ -33,7 +28,7 @@ pub fn find(store: &Store, thunk: ThunkName) -> Option<ValueName> {
 
 /// The store removes from this directory what a killed engine has left.
 fn path_of(store: &Store, thunk: ThunkName) -> PathBuf {
-    store.root().join(format!("tmp/{}.{METADATA}", thunk.digest().hex()))
+    store.root().join(format!("tmp/{}.{RUST_METADATA}", thunk.digest().hex()))
 }
 
 /// Dropping it removes the note.

@@ -61,6 +61,15 @@ fn a_makefile_can_call_compilers_through_mesh() {
 }
 
 #[test]
+fn a_directory_with_settings_of_its_own_has_its_calls_answered() {
+    let (project, user) = (project(), User(MeshHome::new()));
+    let line = "git init -q; mkdir part; cd part; cp ../a.c .
+        printf '[send]\\nlocal = true\\n' > .mesh.toml; $MESH gcc -c a.c";
+    finished(user.shell(&project, line).output().unwrap()).ok();
+    assert!(user.reductions() > 0);
+}
+
+#[test]
 fn a_relative_path_names_the_tool_itself() {
     let (project, user) = (project(), User(MeshHome::new()));
     let line = "mkdir sdk; cp /usr/bin/nm sdk/size; gcc -c a.c; nm a.o > wanted

@@ -25,7 +25,7 @@ use crate::reason::{LocalReason, PlanResult};
 use crate::tool::{Tool, is_linter};
 use crate::toolchain::probe::ToolBinary;
 use configure_probe::{check_place, check_probe, check_temporary};
-pub use rustc::width_argument;
+pub use rustc::{JOBSERVER, width_argument};
 
 /// Option that enables colours in the thunk of a compile, if `strip_colour_unless_tty` is set.
 pub(crate) const COLOUR: &str = "-fdiagnostics-color=always";

@@ -18,10 +18,11 @@ mod width;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use mesh_protocol::relocation::RUST_DEPENDENCIES;
+use mesh_protocol::relocation::{RUST_ARCHIVE, RUST_DEPENDENCIES, RUST_METADATA};
 
 use self::clippy::Clippy;
-use self::expansion::{JOBSERVER, Reads};
+pub use self::expansion::JOBSERVER;
+use self::expansion::Reads;
 pub use self::width::width_argument;
 use super::gcc;
 use crate::call::rustc::{Arguments, Product, library_name, parse, remove_incremental};
@@ -61,9 +62,7 @@ const KEEP_HERE: &[&str] = &[
     "RUST_TARGET_PATH",
 ];
 
-/// Tags of the outputs. That of the dependency file is [`RUST_DEPENDENCIES`]. Engines know the first two.
-const METADATA: &str = "metadata";
-const ARCHIVE: &str = "archive";
+/// Tags of the outputs that only this model knows.
 const OUT: &str = "out";
 const DEBUG: &str = "dwp";
 
@@ -137,7 +136,7 @@ pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResu
     })?;
     planned.omitted_width = omitted_width;
     // The files appear in this order.
-    let order = [RUST_DEPENDENCIES, METADATA, ARCHIVE, OUT, DEBUG];
+    let order = [RUST_DEPENDENCIES, RUST_METADATA, RUST_ARCHIVE, OUT, DEBUG];
     planned
         .outputs
         .sort_by_key(|output| order.iter().position(|tag| output.tag.as_str().starts_with(tag)));
@@ -148,8 +147,8 @@ fn outputs(context: &mut Context<'_>, arguments: &Arguments) -> PlanResult<()> {
     for (product, path) in arguments.products() {
         let (tag, executable, overwrite) = match product {
             Product::DependencyFile => (RUST_DEPENDENCIES, false, OverwriteMode::InPlace),
-            Product::Metadata => (METADATA, false, OverwriteMode::Replace),
-            Product::Archive => (ARCHIVE, false, OverwriteMode::Replace),
+            Product::Metadata => (RUST_METADATA, false, OverwriteMode::Replace),
+            Product::Archive => (RUST_ARCHIVE, false, OverwriteMode::Replace),
             Product::DebugPackage => (DEBUG, false, OverwriteMode::InPlace),
             Product::Linked => (OUT, true, OverwriteMode::Replace),
         };

@@ -475,7 +475,7 @@ impl Answerer<'_> {
     }
 
     /// Answers a call whose tool has ended, and writes these outputs.
-    pub(super) fn answer_reduced(
+    fn answer_reduced(
         &self,
         call: &Call,
         (step, outputs): (&Step, &[PlannedOutput]),

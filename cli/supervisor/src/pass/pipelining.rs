@@ -8,12 +8,12 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use mesh_frontend::{Call, PlannedOutput};
+use mesh_frontend::{Call, JOBSERVER, PlannedOutput};
 use mesh_node::driver::restore_outputs;
 use mesh_protocol::name::ValueName;
-use mesh_protocol::relocation::Relocation;
+use mesh_protocol::relocation::{RUST_METADATA, Relocation};
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk, Usage};
-use mesh_sandbox::early::{self, METADATA, NOTICE_END};
+use mesh_sandbox::early::{self, NOTICE_END};
 use mesh_watch::Pid;
 
 use super::saving::this_thread;
@@ -26,9 +26,6 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Beginning of each line with which rustc announces a file.
 const NOTICE_START: &str = r#"{"$message_type":"artifact","artifact":"#;
-
-/// Variables that name a jobserver, which a child of this process cannot reach.
-const JOBSERVER: [&str; 3] = ["CARGO_MAKEFLAGS", "MAKEFLAGS", "MFLAGS"];
 
 /// Returns the stream on which a caller expects notices of files, if it has asked for them.
 pub(super) fn notices_of(call: &Call, [.., stderr]: &Streams) -> Option<File> {
@@ -66,7 +63,7 @@ impl Library<'_> {
         reduced: &Reduced,
         announced: ValueName,
     ) -> Result<Vec<PlannedOutput>, Done> {
-        let is_metadata = |output: &PlannedOutput| output.tag.as_str() == METADATA;
+        let is_metadata = |output: &PlannedOutput| output.tag.as_str() == RUST_METADATA;
         match reduced
             .iter()
             .flatten()
@@ -79,7 +76,7 @@ impl Library<'_> {
     }
 
     fn metadata(&self) -> Option<&PlannedOutput> {
-        self.step.outputs.iter().find(|it| it.tag.as_str() == METADATA)
+        self.step.outputs.iter().find(|it| it.tag.as_str() == RUST_METADATA)
     }
 
     /// Returns `None` if the step ends first.

@@ -37,6 +37,12 @@ pub const CLANG_DEPENDENCIES: &str = "deps";
 /// Tag of the dependency file that rustc writes.
 pub const RUST_DEPENDENCIES: &str = "crate-deps";
 
+/// Tag of the metadata of a crate.
+pub const RUST_METADATA: &str = "metadata";
+
+/// Tag of its code.
+pub const RUST_ARCHIVE: &str = "archive";
+
 /// Tag of the text that a preprocessor writes. Paths in it have no effect on its layout.
 pub const PREPROCESSED: &str = "out-text";
 

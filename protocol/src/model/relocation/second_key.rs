@@ -108,7 +108,7 @@ impl SecondKey {
         spec.function.arguments =
             arguments.filter(|(at, _)| !self.arguments.contains(at)).map(|(_, it)| it).collect();
         let (_, rest) = Thunk::try_from(spec).ok()?.encode().ok()?;
-        let key = ThunkName(Digest { length: KEY_LENGTH, ..Digest::of(&rest) });
+        let key = key_of_note(Digest::of(&rest));
         let build = self.build.as_ref().map(|(path, _)| path.clone());
         Some((key, Origin { thunk: name, step: step.encode().ok()?.0, toolchain, build }))
     }

@@ -24,7 +24,7 @@ use crate::reason::{LocalReason, PlanResult};
 pub(super) const GUARD: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/macro_guard.so"));
 
 /// Variables that name a jobserver, which a child of this process cannot reach.
-pub(super) const JOBSERVER: &[&str] = &["CARGO_MAKEFLAGS", "MAKEFLAGS", "MFLAGS"];
+pub const JOBSERVER: &[&str] = &["CARGO_MAKEFLAGS", "MAKEFLAGS", "MFLAGS"];
 
 /// Maximum size of a dependency file, in bytes.
 pub(super) const LIST_BYTES_MAX: u64 = 16 << 20;
