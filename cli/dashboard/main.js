@@ -3,10 +3,12 @@
 import { refreshBuilds } from "./builds.js";
 import { byId, request, showText } from "./page.js";
 import { showPool } from "./pool.js";
+import { refreshTeam } from "./team.js";
 
 /** Pauses between two updates, in milliseconds. */
 const POOL_PAUSE = 3000;
 const BUILDS_PAUSE = 4000;
+const TEAM_PAUSE = 60000;
 
 /** @type {number | undefined} Number of the snapshot that is shown. */
 let known;
@@ -41,3 +43,4 @@ async function refreshPool() {
 repeat(refreshPool, POOL_PAUSE);
 // A log may be removed between two requests, and the next update then shows another one.
 repeat(() => refreshBuilds().catch(console.warn), BUILDS_PAUSE);
+repeat(() => refreshTeam().catch(console.warn), TEAM_PAUSE);

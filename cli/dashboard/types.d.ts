@@ -65,3 +65,12 @@ interface Timeline {
   abandoned: Step[];
   critical: number[];
 }
+
+interface TeamUse {
+  members: number;
+  reused: number;
+  executed: number;
+  local_count: number;
+  misses: { text: string; count: number }[];
+  oldest_copy_days: number | null;
+}

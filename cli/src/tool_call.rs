@@ -20,6 +20,7 @@ use mesh_store::privacy::{Owners, Privacy};
 use mesh_supervisor::{CallService, SOCKET_VARIABLE};
 
 use crate::commands::build::warning_without_workers;
+use crate::commands::visit::{TICKET_VARIABLE, Visit};
 use crate::config::{BuildFlags, BuildSettings, CALL_VARIABLES, Config, home, is_remote_only};
 use crate::confinement::{Confinement, Sockets};
 use crate::error::CliError;
@@ -182,6 +183,8 @@ fn service(tool: &OsStr) -> Result<(PathBuf, PathBuf), CliError> {
         if let Some(warning) = is_remote_only().then(warning_without_workers).flatten() {
             stderr::write_line(format_args!("mesh: {warning}"));
         }
+        // The service has its own share of the node before it answers.
+        let _visit = Visit::begin_for_calls(&start);
         start_service(&root, &socket)?;
     }
     let program = mesh_supervisor::program_for_calls(&home).map_err(CliError::io(&home))?;
@@ -216,6 +219,7 @@ fn socket_of(home: &Path, root: &Path, send_settings: &str) -> PathBuf {
         key.extend(value.as_encoded_bytes());
     }
     key.extend(send_settings.bytes());
+    key.extend(std::env::var_os(TICKET_VARIABLE).unwrap_or_default().as_encoded_bytes());
     // So do callers that see other files, or have other rights.
     let (user, group) = (rustix::process::geteuid(), rustix::process::getegid());
     let view = ["/proc/self/ns/mnt", "/"].map(Inode::at);

@@ -1,6 +1,6 @@
 //! Weeks of a team's laptops without a server: how often a build finds a result that a colleague has built.
 //!
-//! Each laptop runs the node's own [`Replicator`]. It is on for about nine hours of a working day, and its lid closes
+//! Each laptop runs the node's own [`Replicator`] and [`Repair`]. It is on for about nine hours of a working day, and its lid closes
 //! without a handover. Its user builds the latest state of one project about every two hours, and commits after every
 //! second build. The model leaves out the time of transfers and the size of stores.
 
@@ -10,9 +10,12 @@ use std::sync::Arc;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::random::Random;
-use mesh_protocol::records::copies::{Candidate, Effect, Input, Outcome, Replicator, window};
+use mesh_protocol::records::copies::{
+    Candidate, Checked, Effect, Input, Outcome, Repair, Replicator, window,
+};
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::copies::{CopyId, Room, Terms};
+use mesh_protocol::wire::summaries::{Summary, day_of};
 
 /// Length of one step of the simulation.
 const TICK: Span = Span::from_s(10 * 60);
@@ -53,6 +56,8 @@ pub struct Hits {
 struct Laptop {
     peer: PeerId,
     replicator: Replicator,
+    repair: Repair,
+    summary: Summary,
     /// Ticks of the current day in which it is on.
     hours: std::ops::Range<u64>,
     is_on: bool,
@@ -82,7 +87,9 @@ impl Team {
             let peer = PeerId(Digest::of(&random.bits().to_le_bytes()).sha256);
             let (replicator, (memo, ledger)) =
                 (Replicator::new(peer, Time::ZERO).with_copies(self.copies), Default::default());
-            Laptop { peer, replicator, hours: 0..0, is_on: false, memo, ledger }
+            let (repair, summary) =
+                (Repair::new(Checked::default(), Time::ZERO), Summary::default());
+            Laptop { peer, replicator, repair, summary, hours: 0..0, is_on: false, memo, ledger }
         };
         let laptops = (0..self.laptops).map(laptop).collect();
         let (built, hits) = Default::default();
@@ -121,7 +128,10 @@ impl World {
                 peers.map(|peer| Candidate { peer, name: String::new(), terms, is_far: false });
             let present = Vec::from_iter(present);
             for at in &on {
-                self.laptops[*at].replicator.handle(self.now, Input::Members(present.clone()));
+                let Laptop { peer, replicator, repair, .. } = &mut self.laptops[*at];
+                replicator.handle(self.now, Input::Members(present.clone()));
+                let others = present.iter().filter(|it| it.peer != *peer);
+                repair.on_members(self.now, others.map(|it| (it.peer, it.terms)), |_| true);
             }
         }
         for at in &on {
@@ -169,11 +179,20 @@ impl World {
 
     fn replicate(&mut self, on: &[usize], until: Time) {
         loop {
-            let due = |at: &usize| Some((self.laptops[*at].replicator.next_deadline()?, *at));
+            let due = |at: &usize| {
+                let Laptop { replicator, repair, .. } = &self.laptops[*at];
+                Some((
+                    replicator.next_deadline().into_iter().chain(repair.next_deadline()).min()?,
+                    *at,
+                ))
+            };
             let Some((at, own)) = on.iter().filter_map(due).min().filter(|it| it.0 < until) else {
                 break;
             };
             self.now = self.now.max(at);
+            if self.laptops[own].repair.next_deadline().is_some_and(|at| at <= self.now) {
+                self.sweep(own);
+            }
             let mut effects = Vec::new();
             self.laptops[own].replicator.handle_timeout(self.now, &mut effects);
             for Effect::Send { peer, ids, .. } in effects {
@@ -184,8 +203,32 @@ impl World {
                 let outcome = Outcome::Kept(ids.into_iter().collect());
                 self.laptops[own].replicator.handle(self.now, Input::Sent(peer, outcome));
             }
+            let Laptop { replicator, repair, .. } = &mut self.laptops[own];
+            replicator.release();
+            if replicator.is_settled() {
+                repair.finish();
+            }
         }
         self.now = until;
+    }
+
+    /// Compares the summaries, and gives the replicator the results of the days that need it.
+    fn sweep(&mut self, own: usize) {
+        let others =
+            self.laptops.iter().filter(|it| it.is_on).map(|it| (it.peer, it.summary.clone()));
+        let (others, now) = (others.collect(), self.now);
+        let Laptop { repair, summary, ledger, .. } = &mut self.laptops[own];
+        let days = repair.begin(now, summary, &others, false);
+        let due = ledger.values().flatten().filter(|id| days.contains(&day_of(id.made_s)));
+        for id in Vec::from_iter(due.copied()) {
+            let mut keepers =
+                self.laptops[own].replicator.possible_keepers(id.thunk, &Default::default());
+            let has = |it: &Laptop| it.ledger.get(&id.thunk).is_some_and(|all| all.contains(&id));
+            keepers.retain(|peer| self.laptops.iter().any(|it| it.peer == *peer && has(it)));
+            let replicator = &mut self.laptops[own].replicator;
+            replicator.hold_stored(now, id, RESULT_BYTES, Arc::default());
+            keepers.into_iter().for_each(|keeper| replicator.on_kept(id, keeper));
+        }
     }
 }
 
@@ -194,6 +237,7 @@ impl Laptop {
     fn hold(&mut self, now: Time, id: CopyId) -> bool {
         let is_new = self.ledger.entry(id.thunk).or_default().insert(id);
         if is_new {
+            self.summary.count(day_of(id.made_s), id.fingerprint(), true, true);
             self.replicator.handle(now, Input::Hold(id, RESULT_BYTES, Arc::default()));
         }
         is_new

@@ -4,7 +4,7 @@
 //! Read [`Store`] first. All durable data is in plain files that people can check by hand:
 //!
 //! - **Objects** are files named after their SHA-256 (`sha256sum` checks them), and never modified.
-//! - **The log** has reductions, tombstones and pins, appended with checksums.
+//! - **The log** has reductions, tombstones, pins and copies, appended with checksums.
 //! - **Marks** name [the projects](privacy) from which files and results were made.
 //! - Everything else (index, stat cache, executable twins, materialised trees) is derived from
 //!   these, and may be deleted while no process is running.
@@ -23,7 +23,7 @@
 //! | log | the process with `log.lock`, for one append | at their next access, which costs one `stat` |
 //! | durable mark | the process with its lock | when they open the store |
 //! | stat cache, checksums, results of watched commands | any process, one entry at a time | at once |
-//! | index on disk (sled) | the process that locked `index.lock` first | never: others have an index in memory |
+//! | index on disk (sled) | the process that has `index/lock` | at once: they ask it on a socket |
 //! | session files | each process its own | when they collect garbage |
 //!
 //! # Small objects are not packed
@@ -50,6 +50,7 @@ pub mod verify;
 pub use blob::stat_cache::NamedFile;
 pub use blob::{Incoming, ObjectReader, ReceiveResult};
 pub use build_error::{BuildError, ErrorKind};
+pub use memo::copies::{Builder, Copies};
 pub use mesh_protocol::limits::SYNC_NAME;
 pub use store::Store;
 pub use store::error::{StoreError, is_disk_full};

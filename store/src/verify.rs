@@ -9,6 +9,7 @@ use crate::Store;
 use crate::blob::{CheckResult, FileForm};
 use crate::durability::recovery::for_each_object;
 use crate::gc::{session, tree_size};
+use crate::memo::tables::Table;
 use crate::store::error::{Context, StoreError};
 use crate::store::layout;
 use crate::sys;
@@ -179,7 +180,10 @@ impl Store {
         stats.quarantined = count(&layout.path("quarantine"))?;
         stats.sessions = session::find_live_sessions(layout, None)?.count;
         stats.pins = self.pins()?.len() as u64;
-        self.inner().memo.for_each_thunk(&mut |_| stats.reductions += 1)?;
+        self.inner().memo.for_each(Table::Reductions, &mut |entry| {
+            stats.reductions += u64::from(!entry.is_revocation());
+            Ok(())
+        })?;
         (stats.log_bytes, stats.index) = self.inner().memo.describe()?;
         Ok(stats)
     }

@@ -96,6 +96,11 @@ fn fill(root: &Path) {
     store.tree_directory(tree).unwrap();
     store.pin(Digest::of(TWO), "kept").unwrap();
     store.note_puts(&[Digest::of(ONE)]).unwrap();
+    // Enough for the index to get files.
+    for number in 0..1200_u16 {
+        store.unpin(Digest::of(&number.to_le_bytes())).unwrap();
+        store.unpin(Digest::of(&number.to_be_bytes())).unwrap();
+    }
     store.record(&reduction()).unwrap();
     store.close().unwrap();
 }
@@ -253,19 +258,19 @@ const RECORDS: [(&str, Damage, Outcome); 23] = [
     ("the log is a pipe", |at| pipe(&at.at("log")), Refused("log")),
     ("the log is a directory", |at| directory(&at.at("log")), Refused("log")),
     ("the lock of the log is a pipe", |at| pipe(&at.at("log.lock")), Refused("log.lock")),
-    ("the index is rubbish", |at| fs::write(at.at("index/sled/db"), "rubbish").unwrap(), Whole),
-    ("the index is gone", |at| remove(&at.at("index/sled")), Whole),
+    ("the index is rubbish", |at| fs::write(at.at("index/buckets/db"), "rubbish").unwrap(), Whole),
+    ("the index is gone", |at| remove(&at.at("index/buckets")), Whole),
     (
         "the index is a file",
         |at| {
-            remove(&at.at("index/sled"));
-            fs::write(at.at("index/sled"), "no index").unwrap();
+            remove(&at.at("index/buckets"));
+            fs::write(at.at("index/buckets"), "no index").unwrap();
         },
         Whole,
     ),
-    ("a pipe is in the index", |at| pipe(&at.at("index/sled/db")), Whole),
-    ("the index was not closed", |at| remove(&at.at("index/clean")), Whole),
-    ("a pipe says how the index was closed", |at| pipe(&at.at("index/clean")), Whole),
+    ("a pipe is in the index", |at| pipe(&at.at("index/buckets/db")), Whole),
+    ("the index was not closed", |at| remove(&at.at("index/closed")), Whole),
+    ("a pipe says how the index was closed", |at| pipe(&at.at("index/closed")), Whole),
     (
         "the version is another",
         |at| fs::write(at.at("VERSION"), "7\n").unwrap(),

@@ -93,9 +93,10 @@ fn checked_root(root: Option<PathBuf>) -> Result<Option<PathBuf>, CliError> {
 
 /// Answers the calls of [`tool_call`].
 pub(crate) fn serve_calls(args: &ServeCallsArgs) -> Result<u8, CliError> {
-    let Some((service, _lock)) = tool_call::claim(&args.root)? else { return Ok(exit::SUCCESS) };
+    let Some((service, lock)) = tool_call::claim(&args.root)? else { return Ok(exit::SUCCESS) };
     // Fails only for the leader of a session, which already has its own.
     let _ = mesh_watch::process::create_session();
+    let visit = super::visit::Visit::attend_for_calls();
     let config = Config::of_home()?.with_project(&args.root)?;
     let mut settings = BuildSettings::of(&config, BuildFlags::default());
     // Callers could not show the error, and wait for this process.
@@ -111,7 +112,11 @@ pub(crate) fn serve_calls(args: &ServeCallsArgs) -> Result<u8, CliError> {
         rule: Arc::new(Rule { inherited: None, ..(*default.rule).clone() }),
         ..default
     };
-    run(&options, settings.map_paths.value, &WorkArgs::default(), Verbosity::Quiet)
+    let ended = run(&options, settings.map_paths.value, &WorkArgs::default(), Verbosity::Quiet);
+    // A new call need not wait for the handover.
+    drop(lock);
+    visit.into_iter().for_each(super::visit::Visit::end);
+    ended
 }
 
 fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOptions, CliError> {

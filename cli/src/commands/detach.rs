@@ -12,6 +12,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use mesh_node::control::with_home_locked;
+use mesh_protocol::wire::admission::Ticket;
 use mesh_store::files;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -37,7 +38,7 @@ pub(crate) fn start(
         // Fails if a node runs, before its log is touched.
         with_home_locked(home, || Ok(()))?;
     }
-    launch(home, words, Path::new("."), None, &mut |line| stderr::write_line(line))
+    launch(home, words, Path::new("."), Wait::default(), &mut |line| stderr::write_line(line))
 }
 
 /// Like [`start`], in this directory and without messages. Ends the process if it has not joined in time.
@@ -47,14 +48,49 @@ pub(super) fn start_quietly(
     directory: &Path,
     patience: Duration,
 ) -> Result<(), CliError> {
-    launch(home, words, directory, Some(Instant::now() + patience), &mut |_| {})
+    let wait = Wait { deadline: Some(Instant::now() + patience), ..Wait::default() };
+    launch(home, words, directory, wait, &mut |_| {})
+}
+
+/// Like [`start_quietly`], with a ticket for each of its admins in turn.
+pub(super) fn start_with_ticket(
+    home: &Path,
+    words: &[OsString],
+    directory: &Path,
+    (ticket, patience): (&Ticket, Duration),
+    is_shown: bool,
+) -> Result<(), CliError> {
+    let mut all = ticket.at_each_admin().into_iter().peekable();
+    let mut show = |line: &str| {
+        if is_shown {
+            stderr::write_line(line)
+        }
+    };
+    loop {
+        let (ticket, has_next) = (all.next(), all.peek().is_some());
+        let wait = Wait { deadline: Some(Instant::now() + patience), ticket, tries_once: has_next };
+        match launch(home, words.iter().cloned(), directory, wait, &mut show) {
+            Err(error) if has_next && error.code() == exit::UNAVAILABLE => {}
+            ended => return ended,
+        }
+    }
+}
+
+/// The terms on which a new process has to join.
+#[derive(Default)]
+struct Wait {
+    deadline: Option<Instant>,
+    /// In place of that in the environment.
+    ticket: Option<Ticket>,
+    /// True if the first failed attempt ends it.
+    tries_once: bool,
 }
 
 fn launch(
     home: &Path,
     words: impl IntoIterator<Item = OsString>,
     directory: &Path,
-    deadline: Option<Instant>,
+    Wait { mut deadline, ticket, tries_once }: Wait,
     show: &mut dyn FnMut(&str),
 ) -> Result<(), CliError> {
     files::create_private_directory(home).map_err(CliError::io(home))?;
@@ -64,6 +100,7 @@ fn launch(
     let own = std::env::current_exe().map_err(CliError::io("/proc/self/exe"))?;
     let instead = |word: OsString| if word == "--detach" { "--detached".into() } else { word };
     let mut command = Command::new(&own);
+    command.envs(ticket.map(|it| ("MESH_TICKET", it.to_string())));
     // After `sudo -u`, the user may not even enter the directory in which the command runs.
     if directory != Path::new(".") {
         command.current_dir(directory);
@@ -102,6 +139,7 @@ fn launch(
                     line.trim_start_matches("mesh: ").split_once("; trying again")
                 {
                     last = reason.to_owned();
+                    deadline = if tries_once { Some(Instant::now()) } else { deadline };
                 }
             }
             Err(RecvTimeoutError::Disconnected) => break,

@@ -1,11 +1,12 @@
 //! `mesh forget`: results of steps, commands and tests, which then run again, and absent members.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{File, FileTimes};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use mesh_node::control::{Reply, Request, ask};
+use mesh_node::records::Users;
 use mesh_protocol::limits;
 use mesh_protocol::name::{ObjectName, ThunkName};
 use mesh_protocol::wire::copies::RunMark;
@@ -76,33 +77,22 @@ fn forget_steps(
     file: Option<&str>,
     meant: &str,
 ) -> Result<(), CliError> {
-    let mut users: BTreeMap<ThunkName, Vec<ThunkName>> = BTreeMap::new();
-    let (mut queue, mut forgotten) = (vec![thunk], BTreeSet::new());
-    for known in store.reduced_thunks()? {
-        // A thunk that is not in the store cannot be compared. A build would only use it by its name.
-        let Ok(content) = store.read_thunk(known) else { continue };
+    let mut queue = vec![thunk];
+    let users = Users::of(store, |known, content| {
         if content.spec().outputs.values().any(|output| Some(output.path.as_str()) == file) {
             queue.push(known);
         }
-        for output in content.dependencies() {
-            users.entry(output.thunk).or_default().push(known);
-        }
-    }
+    })?;
     let made = queue.iter().filter_map(|thunk| RunMark::of(&store.find_recorded(*thunk).ok()??));
     let runs = BTreeSet::from_iter(made);
     // A second key would lead to the same run under the name of its relocated variant.
     mesh_node::records::forget_runs(store, &runs)?;
     let runs = runs.into_iter().take(limits::WITHDRAWN_KEPT).collect();
-    while let Some(next) = queue.pop() {
-        if forgotten.insert(next) {
-            store.forget(next)?;
-            queue.extend(users.remove(&next).into_iter().flatten());
-        }
-    }
+    let forgotten = users.forget(store, queue)?;
     withdraw(runs)?;
     stderr::write_line(format_args!(
         "mesh: forgot {meant} ({}); the next build makes it again",
-        counted(forgotten.len(), "result")
+        counted(forgotten, "result")
     ));
     Ok(())
 }

@@ -10,6 +10,7 @@ use mesh_protocol::wire::admission::{Roles, Ticket};
 use super::{counted, print_line, request_node, time_until, unexpected_reply};
 use crate::args::InviteArgs;
 use crate::error::CliError;
+use crate::exit;
 use crate::ui::stderr;
 
 /// End of the year 9999, in seconds since 1970.
@@ -21,9 +22,16 @@ pub(crate) fn run(args: &InviteArgs) -> Result<(), CliError> {
     // Where standard output is captured, this must not put the secret into a log.
     let shown = if io::stdout().is_terminal() { ticket.to_string() } else { "TICKET".to_owned() };
     let lends = if ticket.roles == Roles::VOLUNTEER { " --volunteer" } else { "" };
+    let (admitted, advice) = match ticket.uses {
+        Ticket::UNLIMITED => {
+            ("jobs".to_owned(), "store it as their secret variable MESH_TICKET".to_owned())
+        }
+        uses => {
+            (counted(uses, "machine"), format!("there, type:\n  mesh join --detach{lends} {shown}"))
+        }
+    };
     stderr::write_line(format_args!(
-        "mesh: the ticket admits {} until {} ({}); there, type:\n  mesh join --detach{lends} {shown}",
-        counted(ticket.uses, "machine"),
+        "mesh: the ticket admits {admitted} until {} ({}); {advice}",
         httpdate::fmt_http_date(
             UNIX_EPOCH + Duration::from_secs(ticket.expires_s.min(LAST_DATE_S))
         ),
@@ -41,8 +49,15 @@ pub(super) fn worker_ticket(
 }
 
 fn ticket(args: &InviteArgs) -> Result<Ticket, CliError> {
+    if args.uses == Ticket::UNLIMITED && !Ticket::is_for_jobs(args.role, args.uses) {
+        return Err(CliError::new(
+            exit::USAGE,
+            "an unlimited ticket needs the role member or submitter",
+        ));
+    }
     let request = Request::Invite { roles: args.role, uses: args.uses, life_s: args.expires.s() };
     let Reply::Ticket(text) = request_node(&request)? else { return Err(unexpected_reply()) };
-    let ticket: Ticket = text.parse().map_err(|_| unexpected_reply())?;
-    Ok(Ticket { addresses: args.address.clone().map_or(ticket.addresses, |it| vec![it]), ..ticket })
+    let mut ticket: Ticket = text.parse().map_err(|_| unexpected_reply())?;
+    args.address.iter().for_each(|it| ticket.set_address(it.clone()));
+    Ok(ticket)
 }

@@ -20,10 +20,11 @@ use tracing_subscriber::filter::Targets;
 
 use super::detach::{self, Starter};
 use super::ephemeral::{LifeReport, TemporaryHome};
+use super::visit::{self, Visit};
 use super::{input, one_line, print_line, resume, runtime};
 use crate::args::{ANNOUNCED, IdleExit, JoinArgs, Metrics};
 use crate::config::running::{Follower, node_rows};
-use crate::config::{self, Config, JoinSettings, home};
+use crate::config::{self, BuildFlags, Config, JoinSettings, Origin, home};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::logging::{self, Log};
@@ -32,6 +33,10 @@ use crate::ui::{NodeConsole, describe, stderr};
 
 pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     let started = Instant::now();
+    let is_job = args.ephemeral && (args.detach || args.detached) && is_from_variable(args);
+    if is_job && visit::has_empty_secret() {
+        return Ok(());
+    }
     let ticket = ticket(args)?;
     if args.ephemeral && ticket.is_none() {
         return Err(CliError::new(exit::USAGE, "an ephemeral node needs a ticket")
@@ -66,6 +71,16 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     }
     if args.detach {
         let home = home::directory()?;
+        // With slots or a name, it is a further worker.
+        let is_worker =
+            (args.slots.is_some() || args.name.is_some()) && !may_borrow_home(ticket.as_ref());
+        if is_job
+            && !is_worker
+            && let Some(ticket) = visit::ticket(BuildFlags::default())?
+        {
+            return Visit::begin_until_stop(&ticket);
+        }
+        visit::clear_mark(&home);
         detach::start(&home, std::env::args_os().skip(1), args.ephemeral)?;
         if !args.ephemeral
             && args.max_lifetime.is_none()
@@ -85,7 +100,13 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
         (true, None) => "`mesh stop`".to_owned(),
         (true, Some(_)) => format!("`kill {}`", std::process::id()),
     };
-    let name = config::name(&config, args.name.as_ref()).value;
+    let name = config::name(&config, args.name.as_ref());
+    let serves_jobs = args.ephemeral && apart.is_none();
+    let is_unnamed_job = serves_jobs && is_job && name.origin == Origin::Default;
+    let name = if is_unnamed_job { visit::NAME.to_owned() } else { name.value };
+    if serves_jobs {
+        visit::follow_commands(&home)?;
+    }
     let quota_bytes = config::store(&config, None).quota_bytes.value;
     let runtime = runtime::start()?;
     let lifetime = args.ephemeral.then(|| args.max_lifetime.unwrap_or(limits::EPHEMERAL_LIFE));
@@ -164,6 +185,11 @@ fn follow_settings(
         .map_err(|error| format!("the next start forgets these options: {error}"))?;
     Follower::new(home, args, node_rows(config, settings))
         .map_err(|error| format!("only a restart changes the limits of this node: {error}"))
+}
+
+/// Returns true if the ticket is that of the variable, and not of the command line.
+fn is_from_variable(args: &JoinArgs) -> bool {
+    std::env::var(visit::TICKET_VARIABLE).is_ok_and(|it| it == args.ticket.concat())
 }
 
 /// Returns true if an ephemeral node may serve the builds of the user's home, as a CI job expects.

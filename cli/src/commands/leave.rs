@@ -88,6 +88,8 @@ fn remove_data_of_others(
         // The log has their commands.
         files.extend([NodeLog::path(home), NodeLog::path(home).with_extension("log.old")]);
     }
+    store.copies().end_membership()?;
+    store.copies().retain(|_| false)?;
     files.retain(|file| file.exists());
     files.iter().try_for_each(|file| std::fs::remove_file(file).map_err(CliError::io(file)))?;
     Ok(store.close()?)

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use mesh_node::control::TicketInfo;
 use mesh_node::control::{Details, MemberInfo, Peers, Reply, Request, ask};
 use mesh_node::net::membership::Membership;
 use mesh_protocol::disclosure::{Audience, names_member};
+use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Isolation;
-use mesh_protocol::wire::admission::Roles;
+use mesh_protocol::wire::admission::{Cohort, Roles, TicketId};
 
 use super::{request_node, unexpected_reply};
 use crate::config::{self, BuildSettings, home};
@@ -114,12 +116,25 @@ pub(super) fn preferred(meant: &str) -> Result<Option<PeerId>, CliError> {
     }
 }
 
-/// Returns a warning if an entry of `workers.allow` or `workers.deny` matches no member.
+/// Returns a warning if an entry of the lists in `[workers]` matches no member.
 pub(super) fn unknown_in(audience: &Audience) -> Option<String> {
-    let known = audience.has_lists().then(peers)?.ok()?;
+    let known = (audience.has_lists() || audience.builders.is_some()).then(peers)?.ok()?;
     let all =
         || known.members.iter().map(|it| (it.peer, &it.name)).chain([(known.own, &known.name)]);
-    let mut entries = audience.allowed.iter().flatten().chain(&audience.denied);
+    // The jobs of a ticket come and go, and only admins know the tickets.
+    let is_admin = super::status::saved_membership().is_some_and(|it| {
+        it.certificate().is_some_and(|it| it.member.grant.roles.include(Roles::ADMIN))
+    });
+    let tickets = is_admin.then(|| super::tickets::all().ok()).flatten();
+    let may_be_ticket = |entry: &String| {
+        let is_id = (limits::ID_DIGITS_MIN..=2 * size_of::<TicketId>()).contains(&entry.len())
+            && entry.bytes().all(|it| it.is_ascii_hexdigit());
+        let is_open =
+            |all: &Vec<TicketInfo>| all.iter().any(|it| it.ticket.to_string().starts_with(entry));
+        is_id && tickets.as_ref().is_none_or(is_open) || Cohort::in_name(entry).is_some()
+    };
+    let builders = audience.builders.iter().flatten().filter(|it| !may_be_ticket(it));
+    let mut entries = audience.allowed.iter().flatten().chain(&audience.denied).chain(builders);
     let unknown =
         entries.find(|entry| !all().any(|(peer, name)| names_member(entry, peer, name)))?;
     Some(format!(

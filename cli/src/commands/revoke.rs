@@ -2,16 +2,26 @@
 
 use mesh_node::control::{MemberInfo, Request};
 use mesh_node::net::membership::Membership;
-use mesh_protocol::wire::admission::Roles;
+use mesh_protocol::limits;
+use mesh_protocol::wire::admission::{Cohort, Roles, Ticket, TicketId};
 
-use super::{members, request_node};
+use super::{members, request_node, tickets};
 use crate::args::RevokeArgs;
 use crate::config::home;
 use crate::error::CliError;
 use crate::ui::stderr;
 
 pub(crate) fn run(args: &RevokeArgs) -> Result<(), CliError> {
-    let (revoked, admin) = members::find_known(&args.peer)?;
+    let found = members::find_known(&args.peer);
+    if let Some(ticket) = ticket_meant_by(&args.peer).filter(|_| found.is_err()) {
+        request_node(&Request::Revoke(ticket.as_peer()))?;
+        stderr::write_line(format_args!(
+            "mesh: revoked the ticket {:08x}, its jobs, and their results",
+            ticket.0
+        ));
+        return Ok(());
+    }
+    let (revoked, admin) = found?;
     let roles = members::find(&revoked.to_string()).ok().map(|it| it.roles);
     let before = members::peers()?.members;
     request_node(&Request::Revoke(revoked))?;
@@ -49,4 +59,22 @@ pub(crate) fn run(args: &RevokeArgs) -> Result<(), CliError> {
         ));
     }
     Ok(())
+}
+
+/// Returns the ticket that a text is, or whose id it is. One that is closed or has expired needs its whole id,
+/// or the name of its jobs.
+fn ticket_meant_by(text: &str) -> Option<Cohort> {
+    if let Ok(ticket) = Ticket::from_pasted(text) {
+        return Some(Cohort::of_ticket(ticket.secret.id()));
+    }
+    let id = text.to_ascii_lowercase();
+    let is_whole =
+        id.len() == 2 * size_of::<TicketId>() && id.bytes().all(|it| it.is_ascii_hexdigit());
+    let is_open = || {
+        tickets::all().is_ok_and(|all| all.iter().any(|it| it.ticket.to_string().starts_with(&id)))
+    };
+    let named = id
+        .strip_prefix("ci@")
+        .or(id.get(..limits::ID_DIGITS_MIN).filter(|_| is_whole || is_open()));
+    Cohort::in_name(&format!("@{}", named?))
 }

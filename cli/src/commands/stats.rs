@@ -1,4 +1,4 @@
-//! `mesh stats`: the statistics of this home, the size of its store, and its credit.
+//! `mesh stats`: the statistics of this home, the size of its store, its credit, and those of its team.
 
 use super::credit::CreditReport;
 use super::print_line;
@@ -7,6 +7,7 @@ use crate::config::{Config, JoinSettings, home};
 use crate::error::CliError;
 use crate::ui::Reader;
 use crate::views::statistics::{Statistics, StoreSize, update};
+use crate::views::team_use::TeamUse;
 
 pub(crate) fn run(args: &StatsArgs) -> Result<(), CliError> {
     if args.zero {
@@ -22,16 +23,19 @@ pub(crate) fn run(args: &StatsArgs) -> Result<(), CliError> {
         Ok(StoreSize { bytes, quota_bytes: store.quota_bytes().min(cap_bytes) })
     })?;
     let credit = CreditReport::of(&home::directory()?);
+    let team = TeamUse::of(&home::directory()?);
     if args.json {
         let mut json = serde_json::json!(statistics);
         json["store"] = serde_json::json!(store);
         json["credit"] = credit.json();
         json["credit"]["saved_ms"] = statistics.saved_ms.into();
+        json["team"] = team.map(|it| it.json()).into();
         return print_line(json);
     }
     statistics
         .lines(store, Reader::of_stdout())
         .into_iter()
         .chain(credit.lines())
+        .chain(team.iter().flat_map(TeamUse::lines))
         .try_for_each(print_line)
 }

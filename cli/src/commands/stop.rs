@@ -1,16 +1,26 @@
 //! `mesh stop`
 
-use mesh_node::control::{NodeProcess, stop, wait_for_end};
+use mesh_node::control::{NodeProcess, stop, take_last_warning, wait_for_end};
 
 use super::no_node_error;
 use crate::config::home;
 use crate::error::CliError;
+use crate::ui::stderr;
 
 pub(crate) fn run() -> Result<(), CliError> {
-    match end(&home::directory()?)? {
-        true => Ok(()),
-        false => Err(no_node_error()),
+    let home = home::directory()?;
+    if super::visit::stop(&home)? {
+        return Ok(());
     }
+    // That of an earlier end.
+    take_last_warning(&home);
+    if !end(&home)? {
+        return Err(no_node_error());
+    }
+    if let Some(warning) = take_last_warning(&home) {
+        stderr::write_line(format_args!("mesh: warning: {warning}"));
+    }
+    Ok(())
 }
 
 /// Stops the node of a home and waits until it has ended. Returns false if no node runs.

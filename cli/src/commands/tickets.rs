@@ -13,7 +13,7 @@ use crate::ui::stderr;
 const DIGITS_MIN: usize = 4;
 
 pub(crate) fn list(args: &JsonArgs) -> Result<(), CliError> {
-    let tickets = tickets()?;
+    let tickets = all()?;
     if args.json {
         return print_line(serde_json::Value::from_iter(tickets.iter().map(json)));
     }
@@ -30,13 +30,13 @@ pub(crate) fn withdraw(args: &WithdrawArgs) -> Result<(), CliError> {
         Err(error @ TicketError::Several) => return Err(CliError::new(exit::DATA, error)),
         Err(_) => text.trim().to_ascii_lowercase(),
     };
-    let tickets = tickets()?;
+    let tickets = all()?;
     let is_meant = |ticket: &&TicketInfo| {
         meant.len() >= DIGITS_MIN && ticket.ticket.to_string().starts_with(&meant)
     };
-    let all: Vec<&TicketInfo> = tickets.iter().filter(is_meant).collect();
-    let [ticket] = all[..] else {
-        let text = match all.len() {
+    let found: Vec<&TicketInfo> = tickets.iter().filter(is_meant).collect();
+    let [ticket] = found[..] else {
+        let text = match found.len() {
             0 => format!("this node has no valid ticket {text:?}"),
             count => format!("{count} tickets match {text:?}"),
         };
@@ -48,7 +48,7 @@ pub(crate) fn withdraw(args: &WithdrawArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-fn tickets() -> Result<Vec<TicketInfo>, CliError> {
+pub(super) fn all() -> Result<Vec<TicketInfo>, CliError> {
     match request_node(&Request::Tickets)? {
         Reply::Tickets(tickets) => Ok(tickets),
         _ => Err(unexpected_reply()),
@@ -58,7 +58,12 @@ fn tickets() -> Result<Vec<TicketInfo>, CliError> {
 fn line(ticket: &TicketInfo) -> String {
     let left = time_until(ticket.expires_s);
     let TicketInfo { ticket, roles, uses_left, redeemed, .. } = ticket;
-    let mut line = format!("{ticket}  {roles}  {uses_left} left, expires in {left}");
+    let uses = if *uses_left == Ticket::UNLIMITED {
+        "unlimited".to_owned()
+    } else {
+        format!("{uses_left} left")
+    };
+    let mut line = format!("{ticket}  {roles}  {uses}, expires in {left}");
     if !redeemed.is_empty() {
         line += &format!("  used by: {}", redeemed.join(", "));
     }

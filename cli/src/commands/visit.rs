@@ -1,23 +1,27 @@
-//! One command as a temporary member: with a ticket in `MESH_TICKET`, a machine that is no member joins, runs the command,
-//! hands over its results and leaves.
+//! Jobs as temporary members: with a ticket in `MESH_TICKET`, a machine that is no member joins, runs its commands, hands
+//! over their results and leaves.
 //!
-//! This process only starts the node and the command, which end with it. The command does not get the ticket.
+//! All jobs of a home share one node. Each of their commands has a shared lock while it runs. The node ends when none is
+//! left, unless `mesh join --ephemeral --detach` has asked it to stay until `mesh stop`. No command gets the ticket.
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use mesh_node::control::{Reply, Request, ask, with_home_locked};
+use mesh_node::control::{Reply, Request, ask, wait_for_end};
 use mesh_node::net::membership::Membership;
 use mesh_node::records::CopyCounts;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Roles, Ticket};
+use mesh_store::files;
+use rustix::process::{Signal, getpid, kill_process};
 
 use super::{counted, detach, members, stop};
 use crate::args::{WorkArgs, spelling};
-use crate::config::{self, BuildSettings, Config, Origin, home};
+use crate::config::{self, BuildFlags, BuildSettings, Config, Origin, home};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::stderr;
@@ -25,10 +29,19 @@ use crate::ui::stderr;
 /// Variable with a ticket.
 pub(crate) const TICKET_VARIABLE: &str = "MESH_TICKET";
 
+/// Default name of a job. The admin appends the id of the ticket.
+pub(super) const NAME: &str = "ci@";
+
 /// Option with which a process of mesh ends with this one.
 const WITH_PARENT: &str = "--with-parent";
 
-/// Time in which the issuer of the ticket has to admit the node.
+/// Files in the home: the lock of the running commands, that of the one which starts the node, and a mark that exists if
+/// the node ends with the last command.
+const COMMANDS: &str = "visit.lock";
+const START: &str = "visit-start.lock";
+const ENDS_WITH_LAST: &str = "visit.ending";
+
+/// Time in which an admin has to admit the node.
 const JOIN_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Time without a new connection after which the node has met the members that run, and the most that it waits for that.
@@ -37,13 +50,30 @@ const MEETING: (Duration, Duration) = (Duration::from_millis(300), Duration::fro
 /// Maximum time for handing over the results.
 const HAND_OVER: Span = Span::from_s(5 * 60);
 
-/// Runs the command line of this process as a visit, and returns its exit code; `None` if it is no visit.
-pub(crate) fn run(work: &WorkArgs, start: &Path) -> Result<Option<u8>, CliError> {
+/// Interval at which the node looks whether its last command was killed.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// Returns true if the variable is set and empty, as a secret is in the job of a fork. Says so.
+pub(super) fn has_empty_secret() -> bool {
+    let is_empty = std::env::var_os(TICKET_VARIABLE).is_some_and(|it| it.is_empty())
+        && home::directory().is_ok_and(|it| is_of_no_member(&it));
+    if is_empty {
+        stderr::write_line(format_args!("mesh: {TICKET_VARIABLE} is empty, so this runs alone"));
+    }
+    is_empty
+}
+
+fn is_of_no_member(home: &Path) -> bool {
+    Membership::open(home).is_ok_and(|it| it.is_none())
+}
+
+/// Returns the ticket of this job; `None` if this is no job.
+pub(super) fn ticket(flags: BuildFlags) -> Result<Option<Ticket>, CliError> {
     let Some(text) = std::env::var_os(TICKET_VARIABLE).filter(|it| !it.is_empty()) else {
         return Ok(None);
     };
-    let (home, config) = (home::directory()?, Config::of_project()?);
-    if BuildSettings::of(&config, work.into()).local.value || Membership::open(&home)?.is_some() {
+    let is_local = BuildSettings::of(&Config::of_project()?, flags).local.value;
+    if is_local || Membership::open(&home::directory()?)?.is_some() {
         return Ok(None);
     }
     let ticket = Ticket::from_pasted(&text.to_string_lossy()).map_err(|error| {
@@ -51,40 +81,200 @@ pub(crate) fn run(work: &WorkArgs, start: &Path) -> Result<Option<u8>, CliError>
             .hint("copy the whole line that `mesh invite` printed")
     })?;
     // The ticket of a worker is meant for `mesh join`.
-    if !ticket.roles.include(Roles::SUBMITTER) {
+    Ok(Some(ticket).filter(|it| it.roles.include(Roles::SUBMITTER)))
+}
+
+/// Runs the command line of this process as a visit, and returns its exit code; `None` if it is no visit.
+pub(crate) fn run(work: &WorkArgs, start: &Path) -> Result<Option<u8>, CliError> {
+    let Some(ticket) = ticket(work.into())? else {
+        has_empty_secret();
         return Ok(None);
-    }
-    // Another command may be visiting already.
-    let is_free = with_home_locked(&home, || Ok(())).is_ok();
-    let has_joined = is_free && join(&home, &config, start);
+    };
+    let visit = Visit::begin(&ticket, start)?;
     let own = std::env::current_exe().map_err(CliError::io("/proc/self/exe"))?;
     let words = spelling::expanded(&Vec::from_iter(std::env::args_os()));
     let words = words.into_iter().skip(1).skip_while(|word| word == WITH_PARENT);
     let mut command = Command::new(&own);
     command.arg0("mesh").arg(WITH_PARENT).args(words).current_dir(start);
     let ended = command.env_remove(TICKET_VARIABLE).status().map_err(CliError::io(&own));
-    if has_joined {
-        leave(&home);
-    }
+    visit.end();
     let ended = ended?;
     let code = ended.code().or(ended.signal().map(|number| i32::from(exit::SIGNALLED) + number));
     Ok(Some(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::INTERNAL)))
 }
 
-/// Starts the node. Without one, the command still runs.
-fn join(home: &Path, config: &Config, start: &Path) -> bool {
-    let name = config::name(config, None);
-    // The issuer appends the id of the ticket.
-    let name = if name.origin == Origin::Default { "ci" } else { &name.value };
-    let words = [WITH_PARENT, "join", "--ephemeral", "--detach", "--slots=0", "--idle-exit=never"];
-    let words = words.map(OsString::from).into_iter().chain([format!("--name={name}@").into()]);
-    if let Err(error) = detach::start_quietly(home, words, start, JOIN_PATIENCE) {
-        stderr::write_line(format_args!(
-            "mesh: warning: cannot join with {TICKET_VARIABLE}, so this runs alone: {}",
-            error.text()
-        ));
-        return false;
+/// One command's share of the node.
+pub(crate) struct Visit {
+    home: PathBuf,
+    lock: File,
+    /// True if a node ran at its beginning.
+    has_node: bool,
+}
+
+impl Visit {
+    /// Keeps the node from ending, if one runs.
+    fn attend() -> Result<Self, CliError> {
+        let home = home::directory()?;
+        let lock = open(&home, COMMANDS)?;
+        // It waits for a node that is ending.
+        lock.lock_shared().map_err(CliError::io(home.join(COMMANDS)))?;
+        Ok(Self { has_node: is_running(&home), home, lock })
     }
+
+    /// Starts the node unless it runs. Without one, the command still runs.
+    fn begin(ticket: &Ticket, start: &Path) -> Result<Self, CliError> {
+        let name = config::name(&Config::of_project()?, None);
+        let name = if name.origin == Origin::Default { NAME.to_owned() } else { name.value + "@" };
+        let words = ["join", "--ephemeral", "--detach", "--slots=0", "--idle-exit=never"];
+        let words = words.map(OsString::from).into_iter().chain([format!("--name={name}").into()]);
+        let mut visit = Self::attend()?;
+        let joined = visit.join(ticket, &Vec::from_iter(words), start, false);
+        joined.unwrap_or_else(|error| warn_of_failure(&error));
+        Ok(visit)
+    }
+
+    /// Begins the visit of the single calls of a job, if this is one.
+    pub(crate) fn begin_for_calls(start: &Path) -> Option<Self> {
+        let begun = ticket(BuildFlags::default())
+            .and_then(|it| it.map(|it| Self::begin(&it, start)).transpose());
+        begun.inspect_err(warn_of_failure).ok()?
+    }
+
+    /// Continues that visit in the service which answers the calls.
+    pub(super) fn attend_for_calls() -> Option<Self> {
+        ticket(BuildFlags::default()).ok()?.and_then(|_| Self::attend().ok())
+    }
+
+    /// Starts the node for several commands with this command line of `mesh join`.
+    pub(super) fn begin_until_stop(ticket: &Ticket) -> Result<(), CliError> {
+        let words = Vec::from_iter(std::env::args_os().skip(1));
+        match Self::attend()?.join(ticket, &words, Path::new("."), true) {
+            Err(error) if error.code() == exit::UNAVAILABLE => warn_of_failure(&error),
+            other => other?,
+        }
+        Ok(())
+    }
+
+    fn join(
+        &mut self,
+        ticket: &Ticket,
+        words: &[OsString],
+        start: &Path,
+        stays: bool,
+    ) -> Result<(), CliError> {
+        let (home, turn) = (&self.home, open(&self.home, START)?);
+        // Commands that start together must not wait for an absent admin one after another.
+        let has_waited = turn.try_lock().is_err();
+        turn.lock().map_err(CliError::io(home.join(START)))?;
+        self.has_node = is_running(home);
+        if stays {
+            // It is usually missing.
+            let _ = std::fs::remove_file(home.join(ENDS_WITH_LAST));
+        }
+        match (self.has_node, has_waited) {
+            (true, _) if stays => {
+                stderr::write_line("mesh: this job shares the node of another one")
+            }
+            (true, _) => {}
+            (false, true) => {
+                return Err(CliError::new(exit::UNAVAILABLE, "another job has just failed to"));
+            }
+            (false, false) => {
+                if !stays {
+                    open(home, ENDS_WITH_LAST)?;
+                }
+                detach::start_with_ticket(home, words, start, (ticket, JOIN_PATIENCE), stays)?;
+                self.has_node = true;
+                meet_members();
+            }
+        }
+        Ok(())
+    }
+
+    /// Hands over the results, and ends the node if this was its last command.
+    pub(super) fn end(self) {
+        if self.has_node {
+            hand_over(&self.home);
+        }
+        self.release();
+    }
+
+    /// Returns false if other commands keep the node.
+    fn release(self) -> bool {
+        let Self { home, lock, .. } = self;
+        let _ = lock.unlock();
+        if !home.join(ENDS_WITH_LAST).exists() {
+            return false;
+        }
+        // After a failure, the node ends by itself.
+        if lock.try_lock().is_ok() {
+            let _ = stop::end(&home);
+        } else if lock.try_lock_shared().is_ok() {
+            return false;
+        }
+        let _ = wait_for_end(&home);
+        true
+    }
+}
+
+/// Performs `mesh stop` for a job. Returns false if the home has no node of jobs, and this is no job.
+pub(super) fn stop(home: &Path) -> Result<bool, CliError> {
+    if !is_of_no_member(home) {
+        return Ok(false);
+    }
+    if !is_running(home) {
+        // It has run alone, or another job has ended the node.
+        return Ok(has_empty_secret() || std::env::var_os(TICKET_VARIABLE).is_some());
+    }
+    let visit = Visit::attend()?;
+    hand_over(home);
+    open(home, ENDS_WITH_LAST)?;
+    if !visit.release() {
+        stderr::write_line("mesh: the node ends with the last command that uses it");
+    }
+    Ok(true)
+}
+
+/// Ends this node when it should end with its last command, and that is gone.
+pub(super) fn follow_commands(home: &Path) -> Result<(), CliError> {
+    let (lock, mark) = (open(home, COMMANDS)?, home.join(ENDS_WITH_LAST));
+    let follow = move || {
+        while !(mark.exists() && lock.try_lock().is_ok()) {
+            std::thread::sleep(LOOK_EVERY);
+        }
+        // The lock lasts as long as this process, so that a new command waits and then starts a node of its own.
+        std::mem::forget(lock);
+        let _ = kill_process(getpid(), Signal::TERM);
+    };
+    std::thread::Builder::new().spawn(follow).map(drop).map_err(CliError::io("starting a thread"))
+}
+
+/// Lets the next node of a home run until it is stopped.
+pub(super) fn clear_mark(home: &Path) {
+    if !is_running(home) {
+        // It is usually missing.
+        let _ = std::fs::remove_file(home.join(ENDS_WITH_LAST));
+    }
+}
+
+fn open(home: &Path, name: &str) -> Result<File, CliError> {
+    files::create_private_directory(home).map_err(CliError::io(home))?;
+    files::open_lock(&home.join(name)).map_err(CliError::io(home.join(name)))
+}
+
+fn is_running(home: &Path) -> bool {
+    // Trying its lock could keep a node from starting.
+    !matches!(ask(home, &Request::Peers), Ok(None))
+}
+
+fn warn_of_failure(error: &CliError) {
+    stderr::write_line(format_args!(
+        "mesh: warning: cannot join with {TICKET_VARIABLE}, so this runs alone: {}",
+        error.text()
+    ));
+}
+
+fn meet_members() {
     let (begun, mut since, mut met) = (Instant::now(), Instant::now(), 0);
     while since.elapsed() < MEETING.0 && begun.elapsed() < MEETING.1 {
         std::thread::sleep(MEETING.0 / 10);
@@ -94,10 +284,9 @@ fn join(home: &Path, config: &Config, start: &Path) -> bool {
             since = Instant::now();
         }
     }
-    true
 }
 
-fn leave(home: &Path) {
+fn hand_over(home: &Path) {
     let counts = match ask(home, &Request::HandOver(HAND_OVER)) {
         Ok(Some(Reply::Details(json))) => serde_json::from_str(&json).ok(),
         _ => None,
@@ -115,6 +304,4 @@ fn leave(home: &Path) {
             "mesh: warning: the node has ended before it handed over its results",
         ),
     }
-    // Otherwise, it ends with this process.
-    let _ = stop::end(home);
 }

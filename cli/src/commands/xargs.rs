@@ -43,10 +43,6 @@ pub(crate) fn run(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<
 
 fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, CliError> {
     let is_resumed = matches!(stage, Stage::Resume(..));
-    if matches!(stage, Stage::Whole) {
-        // Each command on another member leaves a reduction. Its result is remembered without that.
-        store.find_only_recent();
-    }
     let xargs = Xargs::new(options_of(args, is_resumed)?)?;
     let doubts = xargs.doubts().filter(|_| !args.quiet && !is_resumed);
     super::pool::note_all(doubts.map(|it| format!("warning: {}", escaped(it))));

@@ -6,6 +6,7 @@ mod lease_times;
 pub(crate) mod report;
 mod sent;
 pub(crate) mod statistics;
+pub(crate) mod team_use;
 pub(crate) mod timeline;
 mod trace;
 

@@ -6,6 +6,8 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use mesh_node::records::{STATISTICS_BYTES as FILE_BYTES, STATISTICS_FILE as FILE};
+use mesh_protocol::wire::cache_use::MissCause;
 use mesh_store::files;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
@@ -21,13 +23,9 @@ use crate::record::summary::{Counts, Summary, ToolCounts, Unit, add_reason};
 use crate::ui::Reader;
 use crate::ui::escaped;
 
-/// Name of the file in the home.
-const FILE: &str = "statistics.json";
+/// Names of further files in the home.
 const LOCK: &str = "statistics.lock";
 const SPEEDS: &str = "speeds.json";
-
-/// Maximum size of the file.
-const FILE_BYTES: u64 = 1 << 20;
 
 /// Number of reasons that are shown to people.
 const REASONS_SHOWN: usize = 8;
@@ -54,6 +52,8 @@ pub(crate) struct Statistics {
     learned: u64,
     /// Runs on other members.
     elsewhere: u64,
+    /// Thunks that ran and were compared with those of other members, by the main difference.
+    pub(crate) misses: BTreeMap<MissCause, u64>,
     /// Thunks that ran and whose results other copies of the project cannot use, by reason.
     path_bound: BTreeMap<String, u64>,
     /// Local calls, and the most frequent reasons.
@@ -232,14 +232,14 @@ impl Statistics {
     }
 }
 
-fn row(name: &str, count: u64, whole: u64) -> String {
+pub(super) fn row(name: &str, count: u64, whole: u64) -> String {
     format!("{name:<20}{count:>8}{:>7}", percent(count, whole)).trim_end().to_owned()
 }
 
-fn percent(part: u64, whole: u64) -> String {
+pub(super) fn percent(part: u64, whole: u64) -> String {
     match whole {
         0 => String::new(),
-        _ => format!("{} %", (100 * part + whole / 2) / whole),
+        _ => format!("{} %", (100 * u128::from(part) + u128::from(whole) / 2) / u128::from(whole)),
     }
 }
 

@@ -18,7 +18,9 @@ pub(super) async fn find(node: &Node, key: RecordKey) -> ObjectLocations {
     let digest = key.digest();
     let reduction = async {
         match key {
-            RecordKey::Reduction(thunk) => node.records().search_result(thunk).await,
+            RecordKey::Reduction(thunk) => {
+                node.records().search_result(thunk).await.map(|it| (it.reduction, it.holder))
+            }
             RecordKey::Provider(_) => None,
         }
     };

@@ -35,6 +35,7 @@ use mesh_protocol::sched::offload::Slots;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{MeshId, Roles, Ticket, TicketId};
+use mesh_protocol::wire::cache_use::CacheUse;
 use mesh_protocol::wire::copies::RunMark;
 use mesh_protocol::wire::records::RecordKey;
 use mesh_protocol::wire::submission::SubmissionId;
@@ -48,7 +49,7 @@ pub use serve::{
     NodeNotice, ServeError, ServeOptions, serve, serve_beside, serve_describing, with_home_locked,
 };
 pub use session::BuildSession;
-pub use shutdown::{EndReason, Lifetime};
+pub use shutdown::{EndReason, Lifetime, take_last_warning};
 pub use status::{LeaseCounts, NodeStatus, PeerStatus, RecordCounts};
 pub use subscription::Subscription;
 use thiserror::Error;
@@ -64,6 +65,9 @@ const VERSION: u8 = 9;
 
 /// Format of requests. The largest one is a list of names.
 const REQUEST: Format = format(*b"\x89MASK\0\0", 64 * 1024);
+
+/// Format of the question of [`cache_use`], for which the released [`Request`] has no room.
+const CACHE_USE: Format = format(*b"\x89MUSAGE", 8);
 
 /// Format of replies. The largest one has all members with their addresses.
 const REPLY: Format = format(
@@ -294,10 +298,22 @@ fn socket(home: &Path) -> PathBuf {
 
 /// Sends a request to the node of a home, and returns its reply; `None` if no node is running.
 pub fn ask(home: &Path, request: &Request) -> Result<Option<Reply>, AskError> {
+    exchange(home, &frame(REQUEST, request)?, request.patience())
+}
+
+/// Returns the use of the cache by the team; `None` unless a node runs that knows the question.
+pub fn cache_use(home: &Path) -> Option<CacheUse> {
+    match exchange(home, &frame(CACHE_USE, &()).ok()?, PATIENCE) {
+        Ok(Some(Reply::Details(json))) => serde_json::from_str(&json).ok(),
+        _ => None,
+    }
+}
+
+fn exchange(home: &Path, request: &[u8], patience: Span) -> Result<Option<Reply>, AskError> {
     let Some(mut stream) = connect(home)? else { return Ok(None) };
-    stream.set_read_timeout(Some((PATIENCE + request.patience()).into()))?;
+    stream.set_read_timeout(Some((PATIENCE + patience).into()))?;
     stream.set_write_timeout(Some(PATIENCE.into()))?;
-    stream.write_all(&frame(REQUEST, request)?)?;
+    stream.write_all(request)?;
     let mut length = [0; 4];
     stream.read_exact(&mut length).map_err(|error| match error.kind() {
         io::ErrorKind::UnexpectedEof => AskError::Silent,

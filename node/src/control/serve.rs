@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mesh_protocol::codec::{self, CodecError};
+use mesh_protocol::codec;
 use mesh_protocol::disclosure::Audience;
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
@@ -411,7 +411,13 @@ async fn serve_connection(
     stop: &mpsc::Sender<()>,
     sessions: Arc<Semaphore>,
 ) -> io::Result<Option<(UnixStream, Option<Audience>, OwnedSemaphorePermit)>> {
-    let request = match within(PATIENCE, read_request(&mut stream)).await? {
+    let body = within(PATIENCE, read_request(&mut stream)).await?;
+    if body == super::CACHE_USE.magic {
+        let reply = frame(REPLY, &details(&node.records().cache_use().await))?;
+        return within(PATIENCE, stream.write_all(&reply)).await.map(|()| None);
+    }
+    let extended = |error| super::opening::Extended::request_in(&body).ok_or(error);
+    let request = match codec::decode(REQUEST, &body).or_else(extended) {
         Ok(request) => request,
         Err(error) => {
             // A command of another version recognises ours by this reply.
@@ -468,14 +474,13 @@ async fn serve_connection(
     Ok(session.map(|session| (stream, audience, session)))
 }
 
-async fn read_request(stream: &mut UnixStream) -> io::Result<Result<Request, CodecError>> {
+async fn read_request(stream: &mut UnixStream) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     stream.read_exact(&mut length).await?;
     let length = bounded(length, REQUEST)?;
     let mut body = Vec::new();
     stream.take(length).read_to_end(&mut body).await?;
-    Ok(codec::decode(REQUEST, &body)
-        .or_else(|error| super::opening::Extended::request_in(&body).ok_or(error)))
+    Ok(body)
 }
 
 async fn within<T>(patience: Span, act: impl Future<Output = io::Result<T>>) -> io::Result<T> {
@@ -508,7 +513,10 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
         }
         Request::Status => Reply::Status(Box::new(NodeStatus::of(node, metrics).await)),
         Request::Invite { roles, uses, life_s } => {
-            let ticket = handle.invite(roles, uses, Span::from_s(life_s)).await;
+            let mut ticket = handle.invite(roles, uses, Span::from_s(life_s)).await;
+            if let Ok(ticket) = &mut ticket {
+                node.records().share_ticket(ticket).await;
+            }
             ticket.map_or_else(failed, |ticket| Reply::Ticket(ticket.to_string()))
         }
         Request::Revoke(peer) => handle.revoke(peer).await.map_or_else(failed, |_| Reply::Done),

@@ -24,6 +24,16 @@ const TRANSFER_PAUSE: Duration = Duration::from_millis(250);
 /// Interval at which a node looks for its program. An upgrade removes that for a moment, so it has to be missing twice.
 const PROGRAM_CHECK: Duration = Duration::from_secs(3);
 
+/// File in the store with a warning about the results of the node that has ended last.
+const LAST_WARNING: &str = "not-handed-over";
+
+/// Returns what the node of a home has not handed over at its end, once.
+pub fn take_last_warning(home: &std::path::Path) -> Option<String> {
+    let path = home.join("store").join(LAST_WARNING);
+    let text = mesh_store::files::read(&path, 256).ok()?;
+    std::fs::remove_file(path).ok().and_then(|()| String::from_utf8(text).ok())
+}
+
 /// Limits of a node's life.
 #[derive(Clone, Copy, Debug)]
 pub struct Lifetime {
@@ -176,9 +186,20 @@ impl Shutdown {
         };
         tokio::select! {
             CopyCounts { waiting, alone, .. } = finish => {
-                if waiting > 0 && alone.is_none() && grace > Span::ZERO {
-                    let text = format!("--grace is over; results that other members may lack: {waiting}");
-                    notify(NodeNotice::Warning(text));
+                let has_keepers = || async { node.swarm().peers().await.iter().any(|it| !it.is_ephemeral) };
+                let warning = match alone {
+                    None if waiting > 0 && grace > Span::ZERO => {
+                        Some(format!("--grace is over; results that other members may lack: {waiting}"))
+                    }
+                    Some(alone @ 1..) if has_keepers().await => {
+                        Some(format!("results that no running member has taken, and that stay here: {alone}"))
+                    }
+                    _ => None,
+                };
+                if let Some(warning) = warning {
+                    // The log has it in any case.
+                    let _ = std::fs::write(node.store().root().join(LAST_WARNING), &warning);
+                    notify(NodeNotice::Warning(warning));
                 }
             }
             _ = self.interrupt.recv() => return node.drain(Span::ZERO).await,

@@ -142,12 +142,8 @@ impl DriverLoop {
             LeasingEvent::Learned(key, _, by) if is_second_key(key) => {
                 let Some(name) = self.second_keys.step_of(key) else { return };
                 let Some(outputs) = self.second_keys.find(name) else {
-                    // The node holds the run until a look-up has failed, and has not expected its result meanwhile.
-                    self.executors.send(LeasingRequest::LookUp(name, None));
-                    if !self.second_keys.is_sample(name) {
-                        self.share_result(name);
-                    }
-                    return;
+                    // The node holds the run until a look-up has failed.
+                    return self.executors.send(LeasingRequest::LookUp(name, None));
                 };
                 self.gate.on_result(name, &outputs);
                 self.events.emit(&Event::Learned(name, by));
@@ -177,7 +173,7 @@ impl DriverLoop {
         {
             self.gate.on_result(name, outputs);
             let is_confirmed = self.second_keys.on_result(name);
-            if self.second_keys.is_sample(name) {
+            if !self.executors.has_node() {
                 self.share_result(name);
             }
             if is_confirmed {
@@ -194,8 +190,8 @@ impl DriverLoop {
         self.apply(Input::Ended(run, end));
     }
 
-    /// Lets the node attest and copy the result of a thunk, and its second key. Call it before the run: a build may end
-    /// before the node has read its last messages.
+    /// Lets the node attest and copy the result of a thunk, and its second key. With a node, call it before the run: a
+    /// build may end before the node has read its last messages.
     fn share_result(&mut self, name: ThunkName) {
         for entry in [name].into_iter().chain(self.second_keys.key_of(name)) {
             self.share(name, entry);
@@ -204,8 +200,15 @@ impl DriverLoop {
 
     /// Lets the node attest and copy an entry of the memo that the run of a thunk makes.
     fn share(&mut self, thunk: ThunkName, entry: ThunkName) {
-        if self.gate.executor(thunk) != Reduction::PRIVATE {
-            self.executors.send(LeasingRequest::Share(entry));
+        if self.gate.executor(thunk) == Reduction::PRIVATE {
+            return;
+        }
+        if self.executors.has_node() {
+            return self.executors.send(LeasingRequest::Share(entry));
+        }
+        let readers = self.gate.audience.readers();
+        if let Err(error) = in_place(|| self.store.copies().note_unattested(entry, &readers)) {
+            tracing::warn!(%entry, %error, "cannot note a result for other members");
         }
     }
 
@@ -326,8 +329,7 @@ impl DriverLoop {
                 let command = self.commands.get(&name).copied();
                 // The recorder checks each file of a command.
                 let is_withheld = command.is_none() && !self.gate.admit(name, &thunk);
-                // A sample may give way to the result of another member, which this one must not attest.
-                if command.is_none() && !self.second_keys.is_sample(name) {
+                if command.is_none() && self.executors.has_node() {
                     self.share_result(name);
                 }
                 self.executors.start(run, (name, thunk), level, command, is_withheld);

@@ -89,10 +89,6 @@ impl SecondKeys {
         Some(self.open.get(&name)?.key)
     }
 
-    pub(super) fn is_sample(&self, name: ThunkName) -> bool {
-        self.open.get(&name).is_some_and(|it| it.sample.is_some())
-    }
-
     /// Returns the key for which other members should be asked.
     pub(super) fn wanted(&self, name: ThunkName) -> Option<ThunkName> {
         self.open.get(&name).filter(|it| !it.is_found).map(|it| it.key)

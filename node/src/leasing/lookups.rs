@@ -151,10 +151,6 @@ impl LeasingLoop {
         first: Option<PeerId>,
         second_key: Option<ThunkName>,
     ) {
-        // The driver may have refused what a second key has led to.
-        if second_key.is_none() {
-            self.executor.records.iter().for_each(|it| it.expect_foreign(name, false));
-        }
         let has_copies = || self.executor.records.as_ref().is_some_and(Records::has_copies);
         if (self.has_others() || has_copies()) && self.keeper_of(client, name).is_none() {
             self.lookups.push(client, name, first);
@@ -231,18 +227,18 @@ impl LeasingLoop {
             let is_found = held.map(|lookup| Arc::clone(&lookup.is_found)).unwrap_or_default();
             let rule = self.overseer.acceptance(client);
             self.tasks.spawn(TaskResult::LookedUp(client, name, Found::Nothing), async move {
-                let Some((reduction, publisher)) = records.find_reduction(name, first, &rule).await
-                else {
+                let Some(found) = records.find_reduction(name, first, &rule).await else {
                     let found = find_by_key(&records, &store, second_key, &rule, &is_found).await;
                     return TaskResult::LookedUp(client, name, found.unwrap_or(Found::Nothing));
                 };
+                let publisher = found.holder;
                 if keepers.contains(&publisher)
-                    && sign::peer_of(&reduction.executor) == Some(publisher)
+                    && sign::peer_of(&found.reduction.executor) == Some(publisher)
                 {
                     return TaskResult::LookedUp(client, name, Found::At(publisher));
                 }
                 is_found.store(true, Ordering::Relaxed);
-                let known = records.adopt_reduction(reduction, publisher).await;
+                let known = records.adopt_reduction(found).await;
                 let found = known.map_or(Found::Nothing, |known| Found::Adopted(known.reduction));
                 TaskResult::LookedUp(client, name, found)
             });
@@ -256,9 +252,6 @@ impl LeasingLoop {
         }
         let lookup = self.lookups.held.get(&(client, name));
         let learned = if let Found::ByKey(key, _) = found { key } else { name };
-        if learned != name {
-            self.executor.records.iter().for_each(|it| it.expect_foreign(name, true));
-        }
         match found {
             Found::Adopted(reduction) | Found::ByKey(_, reduction) => {
                 let by = sign::peer_of(&reduction.executor);
@@ -292,9 +285,9 @@ async fn find_by_key(
     is_found: &AtomicBool,
 ) -> Option<Found> {
     let adopt = async |name| {
-        let (reduction, publisher) = records.find_reduction(name, None, rule).await?;
+        let found = records.find_reduction(name, None, rule).await?;
         is_found.store(true, Ordering::Relaxed);
-        Some(records.adopt_reduction(reduction, publisher).await?.reduction)
+        Some(records.adopt_reduction(found).await?.reduction)
     };
     let filed = adopt(key?).await?;
     let exact = in_place(|| origin_in(store, &filed))?.thunk();

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::sched::sharing::SharingLimit;
+use mesh_protocol::wire::cache_use::CacheUse;
 use mesh_store::Store;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -34,6 +35,8 @@ pub(super) struct Sample {
     pub(super) sent_wire_bytes: f64,
     /// Number and total size of the objects; `None` if not measured yet.
     pub(super) store: Option<(u64, u64)>,
+    /// Use of the cache by the team, measured with the store.
+    pub(super) team: Option<CacheUse>,
 }
 
 /// Takes samples of a node. Clones share the measurements of its store.
@@ -47,6 +50,7 @@ pub(super) struct Sampler {
 #[derive(Default)]
 struct Measured {
     last: Option<(u64, u64)>,
+    team: Option<CacheUse>,
     /// Start of the last measurement. A failed one is not repeated sooner.
     since: Option<Instant>,
 }
@@ -67,6 +71,8 @@ impl Sampler {
         let sum = |count: fn(&Traffic) -> u64| -> u64 {
             traffic.iter().map(|(_, traffic)| count(traffic)).sum()
         };
+        let store = self.measure().await;
+        let team = self.store.lock().team.clone();
         Sample {
             start_s: self.start_s,
             members: members.len() as f64,
@@ -80,7 +86,8 @@ impl Sampler {
             received_bytes: sum(Traffic::all_received_bytes) as f64,
             sent_bytes: sum(Traffic::all_sent_bytes) as f64,
             sent_wire_bytes: sum(|of| of.sent_wire_bytes + of.inline_sent_bytes) as f64,
-            store: self.measure().await,
+            store,
+            team,
         }
     }
 
@@ -99,6 +106,8 @@ impl Sampler {
             let (store, sampler) = (self.node.store().clone(), self.clone());
             // The measurement ends by itself, even if the caller stops waiting.
             let measuring = tokio::task::spawn_blocking(move || sampler.keep(&store));
+            let team = self.node.records().cache_use().await;
+            self.store.lock().team = Some(team);
             let _ = measuring.await;
         }
         self.store.lock().last

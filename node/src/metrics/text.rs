@@ -4,6 +4,7 @@ use std::fmt::{Display, Write};
 
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
+use mesh_protocol::wire::cache_use::CacheUse;
 
 use super::histogram::Histogram;
 use super::sample::Sample;
@@ -19,6 +20,7 @@ pub(super) fn page(sample: &Sample) -> String {
     requester(&mut page, sample);
     worker(&mut page, sample);
     objects(&mut page, sample);
+    sample.team.iter().for_each(|it| team(&mut page, it));
     durations(&mut page, sample);
     page.0
 }
@@ -123,6 +125,28 @@ fn objects(page: &mut Page, sample: &Sample) {
     }
 }
 
+fn team(page: &mut Page, team: &CacheUse) {
+    page.gauge("mesh_team_members", "Members whose builds are counted.", team.members as f64);
+    page.gauge(
+        "mesh_team_steps_reused",
+        "Steps of their builds from the cache.",
+        team.reused as f64,
+    );
+    page.gauge(
+        "mesh_team_calls_uncacheable",
+        "Calls that could not be cached.",
+        team.uncacheable as f64,
+    );
+    page.lines("mesh_team_steps_run", "gauge", "Steps that ran, by cause.", &[]);
+    for (cause, _, count) in team.causes() {
+        page.line(format_args!("mesh_team_steps_run{{cause=\"{cause}\"}} {count}"));
+    }
+    if let Some(day) = team.first_day {
+        let help = "Day of the oldest copy, in seconds since 1970.";
+        page.gauge("mesh_team_oldest_copy_seconds", help, f64::from(day) * 86_400.0);
+    }
+}
+
 fn durations(page: &mut Page, sample: &Sample) {
     let all = &sample.status.durations;
     page.histogram("mesh_queue_seconds", "Time that own steps waited for a lease.", &all.queue);
@@ -213,8 +237,17 @@ mod tests {
             sent_bytes: (1_u64 << 40) as f64,
             sent_wire_bytes: (1_u64 << 39) as f64,
             store: Some((7, 700)),
+            team: None,
         };
         insta::assert_snapshot!(page(&sample));
-        assert!(!page(&Sample { store: None, ..sample }).contains("mesh_store"));
+        let mut team = CacheUse::default();
+        (team.executed, team.misses[2]) = (5, 3);
+        let other = page(&Sample { store: None, team: Some(team), ..sample });
+        assert!(!other.contains("mesh_store"));
+        assert!(
+            other.contains(
+                "run{cause=\"system\"} 3\nmesh_team_steps_run{cause=\"not_compared\"} 2\n"
+            )
+        );
     }
 }

@@ -8,11 +8,12 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::copies::window;
 use mesh_protocol::records::{Closest, Target};
 use mesh_protocol::thunk::Reduction;
-use mesh_protocol::wire::admission::Roles;
+use mesh_protocol::wire::admission::{Cohort, Roles};
 use mesh_protocol::wire::records::RecordKey;
+use mesh_store::{Builder, StoreError};
 
 use super::event_loop::ask;
-use super::{Acceptance, Known, Records};
+use super::{Acceptance, Known, Records, RecordsState};
 use crate::in_place::in_place;
 use crate::leasing::{peer_of, results};
 use crate::transfer::{FetchError, Sources};
@@ -26,24 +27,63 @@ pub struct FetchedReduction {
     pub publisher: PeerId,
 }
 
+/// A result that a look-up has found, and that a build may use.
+pub(crate) struct Accepted {
+    pub(crate) reduction: Reduction,
+    /// A present member that has its outputs.
+    pub(crate) holder: PeerId,
+    known: Known,
+}
+
+impl Accepted {
+    fn of(known: &Known) -> Option<Self> {
+        Some(Self {
+            reduction: known.reduction()?.clone(),
+            holder: known.holder(),
+            known: known.clone(),
+        })
+    }
+}
+
+impl RecordsState {
+    /// Records the result of another member, after its builder. Blocks.
+    fn record_foreign(
+        &self,
+        Accepted { reduction, known, .. }: &Accepted,
+    ) -> Result<(), StoreError> {
+        let (name, copy) = (self.name_of_signer(known).unwrap_or_default(), known.attestation());
+        if let Some((copies, copy)) =
+            self.copies.get().zip(copy.filter(|_| Cohort::in_name(&name).is_some()))
+        {
+            copies.keep_fetched(&self.store, copy);
+        }
+        if known.signer() != self.own {
+            let admin = copy.and_then(|it| it.builder.signer());
+            self.store
+                .copies()
+                .set_builder(reduction, &Builder::new(known.signer(), name, admin))?;
+        }
+        self.store.record(reduction)
+    }
+}
+
 impl Records {
     /// Looks a thunk up, fetches its outputs, and records the reduction in the memo. Returns `None`
     /// if no member knows the thunk, or if its outputs cannot be fetched.
     pub async fn fetch_reduction(&self, thunk: ThunkName) -> Option<FetchedReduction> {
         // In this node's memo, the results of another member would count as its own.
         (!mesh_protocol::records::is_name_of_results(thunk)).then_some(())?;
-        let (reduction, holder) = self.search_result(thunk).await?;
-        self.adopt_reduction(reduction, holder).await
+        self.adopt_reduction(self.search_result(thunk).await?).await
     }
 
     /// Returns the result of a thunk, and a member that has said so. The search is thorough.
-    pub(crate) async fn search_result(&self, thunk: ThunkName) -> Option<(Reduction, PeerId)> {
+    pub(crate) async fn search_result(&self, thunk: ThunkName) -> Option<Accepted> {
         if let Some(found) = self.find_reduction(thunk, None, &Acceptance::default()).await {
             return Some(found);
         }
         let known = Known::Record(self.search_reduction(thunk).await?);
         let is_accepted = self.shared.accepts(&known, &Acceptance::default());
-        Some((known.reduction().filter(|_| is_accepted)?.clone(), known.holder()))
+        Accepted::of(&known).filter(|_| is_accepted)
     }
 
     /// Looks a thunk up, and returns an accepted result with a present member that has its outputs. With `first`, searches
@@ -53,7 +93,7 @@ impl Records {
         thunk: ThunkName,
         first: Option<PeerId>,
         rule: &Acceptance,
-    ) -> Option<(Reduction, PeerId)> {
+    ) -> Option<Accepted> {
         let key = RecordKey::Reduction(thunk);
         let mut answers = in_place(|| self.shared.own_copies(thunk));
         if let Some(peer) = first {
@@ -74,17 +114,13 @@ impl Records {
         self.first_usable(&answers, rule).await
     }
 
-    async fn first_usable(
-        &self,
-        answers: &[Known],
-        rule: &Acceptance,
-    ) -> Option<(Reduction, PeerId)> {
+    async fn first_usable(&self, answers: &[Known], rule: &Acceptance) -> Option<Accepted> {
         for known in answers {
             // The keeper of a copy has just answered.
             let is_present =
                 matches!(known, Known::Copy(..)) || self.is_present(known.holder()).await;
             if is_present && self.shared.accepts(known, rule) {
-                return Some((known.reduction()?.clone(), known.holder()));
+                return Accepted::of(known);
             }
         }
         None
@@ -111,13 +147,9 @@ impl Records {
     }
 
     /// Fetches the outputs of a reduction that was found, and records it in the memo.
-    pub(crate) async fn adopt_reduction(
-        &self,
-        reduction: Reduction,
-        publisher: PeerId,
-    ) -> Option<FetchedReduction> {
-        let thunk = reduction.thunk;
-        if let Err(error) = self.fetch_outputs(publisher, &reduction).await {
+    pub(crate) async fn adopt_reduction(&self, found: Accepted) -> Option<FetchedReduction> {
+        let (thunk, publisher) = (found.reduction.thunk, found.holder);
+        if let Err(error) = self.fetch_outputs(publisher, &found.reduction).await {
             tracing::debug!(%thunk, %publisher, %error, "cannot fetch the outputs of a reduction");
             return None;
         }
@@ -126,10 +158,7 @@ impl Records {
             tokio::task::spawn_blocking(move || match shared.store.find_reduction(thunk)? {
                 // This machine has recorded a result in the meantime.
                 Some(own) => Ok(own),
-                None => {
-                    shared.copies.get().inspect(|copies| copies.on_adopted(thunk));
-                    shared.store.record(&reduction).map(|()| Arc::new(reduction))
-                }
+                None => shared.record_foreign(&found).map(|()| Arc::new(found.reduction)),
             });
         match written.await.ok()? {
             Ok(reduction) => {

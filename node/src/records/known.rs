@@ -37,6 +37,10 @@ impl Known {
         }
     }
 
+    pub(super) fn attestation(&self) -> Option<&Attestation> {
+        if let Self::Copy(_, copy) = self { Some(copy) } else { None }
+    }
+
     /// Returns the member that has the outputs.
     pub(super) fn holder(&self) -> PeerId {
         match self {

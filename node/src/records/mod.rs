@@ -49,7 +49,10 @@ use mesh_store::{Store, StoreError};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-pub use self::copies::{COPIES_FILE, CopyCounts, forget_runs, has_copies_of_others};
+pub use self::copies::{
+    COPIES_FILE, CopyCounts, STATISTICS_BYTES, STATISTICS_FILE, Users, forget_runs,
+    has_copies_of_others,
+};
 pub use self::fetch::FetchedReduction;
 pub(crate) use self::known::Acceptance;
 use self::known::Known;
@@ -206,8 +209,7 @@ impl Records {
         self.publish(own_records::keys(&self.shared.store, reduction));
     }
 
-    /// Publishes the objects that people put into the store, and the memo's reductions, up to the
-    /// limit.
+    /// Publishes the objects that people put into the store, and the memo's latest reductions.
     pub async fn publish_store(&self) -> Result<(), StoreError> {
         let shared = Arc::clone(&self.shared);
         let listed =

@@ -6,6 +6,7 @@ use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::thunk::Reduction;
+use mesh_protocol::wire::admission::Cohort;
 use mesh_protocol::wire::records::{Fact, Record, RecordKey, Statement};
 use mesh_store::{Store, StoreError};
 
@@ -25,15 +26,16 @@ pub(super) fn providers(names: impl Iterator<Item = Digest>) -> impl Iterator<It
     names.filter(|digest| digest.length > 0).map(RecordKey::Provider)
 }
 
-/// Returns all keys to publish, up to the limit: objects that people put into the store, then
-/// reductions in the memo. Leaves out inputs of builds, because leases name their sources.
+/// Size of the end of the log whose reductions a node publishes at its start, in bytes: some hundreds. Copies lead to
+/// the others, and the members that a look-up asks answer from their whole memo.
+const PUBLISHED_LOG_BYTES: u64 = 64 * 1024;
+
+/// Returns the keys to publish at the start: objects that people put into the store, then the latest reductions. Leaves
+/// out inputs of builds, because leases name their sources.
 pub(super) fn all_keys(store: &Store) -> Result<Vec<RecordKey>, StoreError> {
     let put = store.puts()?.into_iter().chain(store.pins()?.into_keys());
     let mut all: Vec<RecordKey> = providers(put.filter(|digest| has(store, *digest))).collect();
-    for thunk in store.reduced_thunks()? {
-        if all.len() >= limits::RECORDS_PUBLISHED {
-            break;
-        }
+    for thunk in store.last_reduced_thunks(PUBLISHED_LOG_BYTES)? {
         if let Some(reduction) = shared_reduction(store, thunk)? {
             all.extend(keys(store, &reduction));
         }
@@ -69,7 +71,15 @@ impl RecordsState {
     pub(super) fn own_record(&self, key: RecordKey) -> Option<Record> {
         self.registry.may_publish(self.own, &key).ok()?;
         let fact = match key {
-            RecordKey::Reduction(thunk) => Fact::Reduced(Box::new(self.own_reduction(thunk)?)),
+            RecordKey::Reduction(thunk) => {
+                // Only its attestation names the ticket, whose revocation has to find the result everywhere.
+                let is_of_ticket = |it: &Reduction| {
+                    let builder = self.store.copies().builder_of(it);
+                    builder
+                        .map_or(true, |it| it.is_some_and(|it| Cohort::in_name(&it.name).is_some()))
+                };
+                Fact::Reduced(Box::new(self.own_reduction(thunk).filter(|it| !is_of_ticket(it))?))
+            }
             RecordKey::Provider(digest) => Fact::Provides(digest),
         };
         if matches!(fact, Fact::Provides(digest) if !has(&self.store, digest) || !self.store.privacy().may_announce(digest))

@@ -202,10 +202,10 @@ async fn a_member_that_is_asked_first_prevails_over_a_publisher_that_has_left() 
     follower.connected.0.lock().remove(&leader.peer);
     let all = Acceptance::default();
     let find = async |first| follower.records.find_reduction(reduction.thunk, first, &all).await;
-    assert_eq!(find(None).await, None, "a fetch from the publisher would only wait");
+    assert!(find(None).await.is_none(), "a fetch from the publisher would only wait");
     follower.connected.0.lock().insert(leader.peer);
-    assert_eq!(find(Some(leader.peer)).await.unwrap().1, leader.peer);
-    assert_eq!(find(Some(gone)).await.unwrap().1, leader.peer, "the search follows");
+    assert_eq!(find(Some(leader.peer)).await.unwrap().holder, leader.peer);
+    assert_eq!(find(Some(gone)).await.unwrap().holder, leader.peer, "the search follows");
 }
 
 #[tokio::test(start_paused = true)]

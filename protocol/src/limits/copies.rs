@@ -9,14 +9,14 @@ pub const COPIES: usize = 3;
 /// Number of the members closest to a name among which its keepers are chosen. A look-up asks them all.
 pub const COPY_WINDOW: usize = 2 * COPIES;
 
-/// Maximum number of results that a node keeps copies of, or has attested: about 30 MB of memory.
+/// Maximum number of results whose copies are on their way: about 30 MB of memory. A sweep finds the others.
 pub const COPIES_KEPT: usize = 100_000;
 
-/// Maximum total size of their attestations, in bytes.
+/// Maximum total size of the attestations in the ledger of release 0.3.0, in bytes.
 pub const COPIES_KEPT_BYTES: u64 = 128 * 1024 * 1024;
 
 /// Time after which members no longer keep or use a copy.
-pub const COPY_LIFE: Span = Span::from_s(90 * 24 * 60 * 60);
+pub const COPY_LIFE: Span = Span::from_s(400 * 24 * 60 * 60);
 
 /// Age up to which a copy may displace other objects. Older ones would displace each other in every repair.
 pub const COPY_FRESH: Span = Span::from_s(24 * 60 * 60);
@@ -60,7 +60,21 @@ pub const FAR_ROUND_TRIP: Span = Span::from_ms(25);
 /// Time that other keepers get to send a copy to such a member, because their lines may be better.
 pub const COPIES_FAR_DELAY: Span = Span::from_s(20);
 
-/// Interval at which a node asks whether the keepers still have their copies.
+/// Interval at which a node compares its summary with those of the other keepers, and time for which it waits for an
+/// absent one.
+pub const COPIES_COMPARE: Span = Span::from_s(30 * 60);
+
+/// Maximum number of brief ids in one message.
+pub const BRIEF_IDS: usize = 4096;
+
+/// Size up to which every result is copied, in bytes.
+pub const COPY_SMALL_BYTES: u64 = 4 * 1024 * 1024;
+
+/// Bytes for each second of CPU time from which a larger result is cheaper to make again than to send to two keepers over a
+/// gigabit line, and to hash and write there.
+pub const COPY_BYTES_PER_CPU_S: u64 = 25_000_000;
+
+/// Interval at which a node asks keepers without a summary whether they still have their copies.
 pub const COPIES_RECHECK: Span = Span::from_s(6 * 60 * 60);
 
 /// Number of the latest withdrawals of results that members pass on: 26 kB.

@@ -19,6 +19,7 @@
 
 mod absent;
 mod convictions;
+mod deputies;
 mod exclusion;
 mod farewells;
 #[cfg(test)]
@@ -50,8 +51,8 @@ use crate::limits;
 use crate::peer::PeerId;
 use crate::time::Span;
 use crate::wire::admission::{
-    Certificate, Conviction, Grant, MeshId, PeerRegistry, Roles, Secret, Signature, SignedGrant,
-    Ticket, TicketId, Verifier, clean_name,
+    Certificate, Cohort, Conviction, Grant, MeshId, PeerRegistry, Roles, Secret, Signature,
+    SignedGrant, Ticket, TicketId, Verifier, clean_name,
 };
 
 /// A secret key, and the means to check the signatures of others. The node and the simulator have their own.
@@ -310,7 +311,9 @@ impl<K: SigningKey> PeerRegistry for Registry<K> {
     }
 
     fn excludes(&self, certificate: &Certificate) -> bool {
-        let peers = [Some(certificate.peer()), certificate.signer(), self.sponsor(certificate)];
+        let ticket = Cohort::in_name(&certificate.member.grant.name).map(Cohort::as_peer);
+        let peers =
+            [Some(certificate.peer()), certificate.signer(), self.sponsor(certificate), ticket];
         peers.into_iter().flatten().any(|peer| self.is_revoked(peer))
             || self.has_conviction(certificate)
     }

@@ -3,7 +3,7 @@
 use super::{Denied, Registry, SigningKey};
 use crate::limits;
 use crate::peer::PeerId;
-use crate::wire::admission::{PeerRegistry as _, Revocation, Roles};
+use crate::wire::admission::{Cohort, PeerRegistry as _, Revocation, Roles};
 
 impl<K: SigningKey> Registry<K> {
     /// Revokes a member.
@@ -55,8 +55,10 @@ impl<K: SigningKey> Registry<K> {
         }
         self.remove_excluded();
         // Otherwise its owner could return by the same ticket with another key. Anybody may have that of a volunteer.
-        for issued in self.state.issued.values_mut() {
-            if issued.roles != Roles::VOLUNTEER && issued.redeemed.contains_key(&peer) {
+        for (ticket, issued) in &mut self.state.issued {
+            if issued.roles != Roles::VOLUNTEER && issued.redeemed.contains_key(&peer)
+                || [Cohort::of_ticket(*ticket).as_peer(), ticket.as_closing()].contains(&peer)
+            {
                 issued.uses_left = 0;
             }
         }

@@ -39,7 +39,19 @@ pub struct IssuedTicket {
     pub redeemed: BTreeMap<PeerId, Certificate>,
 }
 
+/// Number of the latest jobs of an unlimited ticket whose certificates it keeps.
+const JOBS_KEPT: usize = 32;
+
 impl IssuedTicket {
+    fn forget_oldest_job(&mut self) {
+        let issuer = self.issuer();
+        let jobs = self.redeemed.values().filter(|it| Some(it.peer()) != issuer);
+        let oldest = jobs.min_by_key(|it| it.member.grant.issued_s).map(Certificate::peer);
+        if let Some(oldest) = oldest.filter(|_| self.redeemed.len() >= JOBS_KEPT) {
+            self.redeemed.remove(&oldest);
+        }
+    }
+
     pub(super) fn is_open(&self, now_s: u64) -> bool {
         self.uses_left > 0 && self.expires_s > now_s
     }
@@ -58,7 +70,8 @@ impl<K: SigningKey> Registry<K> {
         if !self.may_sign(roles, now_s) || self.revoked_by().is_some() && !self.has_mesh_key() {
             return Err(Denied::NotAdmin);
         }
-        if !(1..=limits::TICKET_USES).contains(&uses) {
+        let is_unlimited = uses == Ticket::UNLIMITED && Ticket::is_for_jobs(roles, uses);
+        if !(1..=limits::TICKET_USES).contains(&uses) && !is_unlimited {
             return Err(Denied::Uses);
         }
         if self.has_mesh_key() && self.certificate().is_some_and(|own| !own.is_current(now_s)) {
@@ -74,7 +87,10 @@ impl<K: SigningKey> Registry<K> {
             return Err(Denied::Tickets);
         }
         let expires_s = now_s.saturating_add(life.s());
-        let redeemed = BTreeMap::new();
+        let own = self.certificate().filter(|it| it.member.grant.roles.include(Roles::ADMIN));
+        // It marks the ticket as one for deputies.
+        let own = own.filter(|_| Ticket::is_for_jobs(roles, uses));
+        let redeemed = own.map(|it| (it.peer(), it.clone())).into_iter().collect();
         let issued = IssuedTicket { secret, roles, uses_left: uses, expires_s, redeemed };
         self.state.issued.insert(secret.id(), issued);
         let addresses = addresses.into_iter().take(limits::ADDRESSES).collect();
@@ -91,7 +107,12 @@ impl<K: SigningKey> Registry<K> {
             roles: issued.roles,
             uses_left: issued.uses_left,
             expires_s: issued.expires_s,
-            redeemed: issued.redeemed.values().map(|it| it.member.grant.name.clone()).collect(),
+            redeemed: issued
+                .redeemed
+                .values()
+                .filter(|it| Some(it.peer()) != issued.issuer())
+                .map(|it| it.member.grant.name.clone())
+                .collect(),
         });
         tickets.collect()
     }
@@ -128,6 +149,11 @@ impl<K: SigningKey> Registry<K> {
             return Err(Refusal::TicketExpired);
         }
         let uses_left = issued.uses_left.checked_sub(1).ok_or(Refusal::TicketUsedUp)?;
+        let is_unlimited = issued.uses_left == Ticket::UNLIMITED;
+        if lifetime.is_none() && (is_unlimited || issued.issuer().is_some_and(|it| it != self.own))
+        {
+            return Err(Refusal::NotGranted);
+        }
         let life = lifetime
             .map_or(life(issued.roles), |it| (it + limits::CLOCK_SKEW).min(limits::EPHEMERAL_LIFE));
         let shows_ticket = is_volunteer || Cohort::is_requested(name);
@@ -144,7 +170,10 @@ impl<K: SigningKey> Registry<K> {
         grant.issued_s = grant.issued_s.max(earlier_s.map_or(0, |at_s| at_s + 1));
         let certificate = self.certify(grant, now_s).map_err(|_| Refusal::NotGranted)?;
         if let Some(issued) = self.state.issued.get_mut(&ticket) {
-            issued.uses_left = uses_left;
+            match is_unlimited {
+                true => issued.forget_oldest_job(),
+                false => issued.uses_left = uses_left,
+            }
             issued.redeemed.insert(peer, certificate.clone());
         }
         Ok(certificate)

@@ -6,6 +6,7 @@
 
 pub mod activity;
 pub mod admission;
+pub mod cache_use;
 pub mod card;
 pub mod claim;
 pub mod copies;
@@ -17,6 +18,7 @@ pub mod records;
 pub mod roster;
 pub mod standing;
 pub mod submission;
+pub mod summaries;
 pub mod transfer;
 pub mod upkeep;
 

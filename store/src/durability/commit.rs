@@ -110,7 +110,7 @@ impl Committer {
     pub(crate) fn request(self: &Arc<Self>, kind: Kind) {
         self.log_dirty.store(true, Ordering::Release);
         match kind {
-            Kind::Reduction => {}
+            Kind::Reduction | Kind::Entry | Kind::Erase => {}
             Kind::Pin => self.has_pinned.store(true, Ordering::Release),
             Kind::Forget | Kind::Unpin => self.has_revoked.store(true, Ordering::Release),
         }

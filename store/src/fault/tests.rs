@@ -86,7 +86,7 @@ fn work(home: &Path) -> Result<(), StoreError> {
         }
         if number % 3 == 2 {
             confirm("flush", number, store.flush());
-            confirm("compact", number, store.inner().memo.compact(true, &|_| true).map(drop));
+            confirm("compact", number, store.inner().memo.compact(&|_| true));
         }
     }
     store.close()

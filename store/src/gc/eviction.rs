@@ -1,6 +1,6 @@
 //! Collection: chooses the objects to remove, and removes them.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BinaryHeap, HashMap};
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
@@ -12,7 +12,9 @@ use crate::Store;
 use crate::durability::recovery::for_each_object;
 use crate::gc::free_space::FreeSpace;
 use crate::gc::session::{self, Live, StoreSession};
-use crate::gc::tree_size;
+use crate::gc::{overhead, sweeping, tree_size};
+use crate::memo::Entry;
+use crate::memo::tables::{Table, key_of};
 use crate::store::error::{Context, StoreError};
 use crate::store::layout;
 use crate::sys;
@@ -51,16 +53,20 @@ pub struct GcReport {
     pub leftovers: u64,
 }
 
-/// An object that may be removed.
-#[derive(Debug)]
+/// An object that may be removed. The first to go is the least.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 struct GcCandidate {
+    /// Time at which it counts as last used.
+    rank: SystemTime,
     path: PathBuf,
     /// `None` for something that is not an object, but takes the place of one.
     digest: Option<Digest>,
     bytes: u64,
-    inode: u64,
     used: SystemTime,
 }
+
+/// Maximum number of objects that one listing chooses: about 25 MB of memory.
+const BATCH: usize = 100_000;
 
 /// Maximum time between the first file of a process and its session.
 const SESSION_BEGIN_MAX: Duration = Duration::from_secs(10);
@@ -71,7 +77,7 @@ impl Store {
     pub fn gc(&self, options: &GcOptions) -> Result<GcReport, StoreError> {
         let (file, path) = self.collection_lock()?;
         let _lock = FileLock::acquire(&file, &path)?;
-        self.collect_since(options, Some(&self.inner().session))
+        self.collect_since(&|_| options.quota_bytes, options.dry_run, Some(&self.inner().session))
     }
 
     /// Opens the lock file of collections.
@@ -82,14 +88,19 @@ impl Store {
 
     /// Collects like [`Store::gc`], for a caller that has the lock. Keeps what was used just before
     /// this process began, because a script may pass it from one command to the next.
-    pub(crate) fn collect(&self, options: &GcOptions) -> Result<GcReport, StoreError> {
-        self.collect_since(options, None)
+    /// `quota_bytes` gets the counts before the collection.
+    pub(crate) fn collect(
+        &self,
+        quota_bytes: &dyn Fn(&GcReport) -> u64,
+    ) -> Result<GcReport, StoreError> {
+        self.collect_since(quota_bytes, false, None)
     }
 
     /// Collects; see [`session::find_live_sessions`] for `exact`.
     fn collect_since(
         &self,
-        options: &GcOptions,
+        quota_bytes: &dyn Fn(&GcReport) -> u64,
+        dry_run: bool,
         exact: Option<&StoreSession>,
     ) -> Result<GcReport, StoreError> {
         let inner = self.inner();
@@ -97,38 +108,58 @@ impl Store {
         let live = session::find_live_sessions(&inner.layout, exact)?;
         let pins = self.pins()?.into_keys().collect();
         let kept = self.reachable(pins)?;
-        let mut candidates = self.gc_candidates()?;
-        candidates.sort_by(|a, b| a.used.cmp(&b.used).then_with(|| a.path.cmp(&b.path)));
-        let mut total: u64 = candidates.iter().map(|candidate| candidate.bytes).sum();
-        let missing = self.missing_bytes();
-        let bytes_max = options.quota_bytes.min(total.saturating_sub(missing));
-        if total > bytes_max {
-            let worth = self.worth()?;
-            candidates.sort_by_cached_key(|it| worth.last_use(it.digest, it.used));
-        }
+        let trees = self.trees()?;
+        let is_held = |it: &GcCandidate| {
+            it.used >= live.oldest || it.digest.is_some_and(|digest| kept.contains(&digest))
+        };
         let mut report = GcReport::default();
-        for candidate in candidates {
-            let held = candidate.used >= live.oldest
-                || candidate.digest.is_some_and(|digest| kept.contains(&digest));
-            let chosen = !held && total > bytes_max;
-            if chosen && (options.dry_run || self.sweep(&candidate, live.oldest)?) {
-                total -= candidate.bytes;
-                report.removed += 1;
-                report.removed_bytes += candidate.bytes;
-                continue;
-            }
+        self.for_each_candidate(&trees, &mut |candidate| {
             report.kept += 1;
             report.kept_bytes += candidate.bytes;
-            report.held_bytes += if held { candidate.bytes } else { 0 };
+            report.held_bytes += if is_held(&candidate) { candidate.bytes } else { 0 };
+        })?;
+        let quota_bytes = quota_bytes(&report);
+        let bytes_max = quota_bytes.min(report.kept_bytes.saturating_sub(self.missing_bytes()));
+        let worth = (report.kept_bytes > bytes_max).then(|| self.worth()).transpose()?;
+        let mut last = None;
+        while let Some(worth) = worth.as_ref().filter(|_| report.kept_bytes > bytes_max) {
+            let mut batch = BinaryHeap::new();
+            self.for_each_candidate(&trees, &mut |mut candidate| {
+                candidate.rank = worth.last_use(candidate.digest, candidate.used);
+                if !is_held(&candidate) && last.as_ref().is_none_or(|it| *it < candidate) {
+                    batch.push(candidate);
+                }
+                if batch.len() > BATCH {
+                    batch.pop();
+                }
+            })?;
+            let mut batch = batch.into_sorted_vec();
+            for candidate in &batch {
+                // The empty object frees nothing, and goes only with the last one.
+                if (report.kept_bytes > bytes_max || report.kept_bytes == 0)
+                    && (dry_run || self.sweep(candidate, live.oldest)?)
+                {
+                    report.kept = report.kept.saturating_sub(1);
+                    report.kept_bytes = report.kept_bytes.saturating_sub(candidate.bytes);
+                    report.removed += 1;
+                    report.removed_bytes += candidate.bytes;
+                }
+            }
+            if batch.len() < BATCH {
+                break;
+            }
+            last = batch.pop();
         }
-        report.excess_bytes = total.saturating_sub(bytes_max);
-        if !options.dry_run {
+        drop(worth);
+        report.excess_bytes = report.kept_bytes.saturating_sub(bytes_max);
+        if !dry_run {
             report.leftovers = self.sweep_leftovers(&live)?;
             self.note_usage(report.kept_bytes, added_before)?;
             if report.removed > 0 {
-                self.compact_memo()?;
+                sweeping::sweep_memo(self, quota_bytes)?;
                 self.sweep_marks()?;
-                self.remove_large_caches(options.quota_bytes)?;
+                self.remove_large_caches(quota_bytes)?;
+                overhead::measure(&inner.layout);
             }
         }
         Ok(report)
@@ -138,12 +169,19 @@ impl Store {
     /// `dry_run`, removes nothing.
     pub fn clear_memo(&self, dry_run: bool) -> Result<u64, StoreError> {
         let pinned = self.reachable(self.pins()?.into_keys().collect())?;
+        let pinned = std::collections::HashSet::<_>::from_iter(pinned.into_iter().map(key_of));
+        let is_removed = |it: &Entry| {
+            it.table == Table::Reductions
+                && !it.is_revocation()
+                && !it.key.first_chunk().is_some_and(|key| pinned.contains(key))
+        };
         let mut removed = 0;
-        self.inner().memo.for_each_thunk(&mut |thunk| {
-            removed += u64::from(!pinned.contains(&thunk.digest()));
+        self.inner().memo.for_each(Table::Reductions, &mut |entry| {
+            removed += u64::from(is_removed(entry));
+            Ok(())
         })?;
         if removed > 0 && !dry_run {
-            self.inner().memo.compact(true, &|thunk| pinned.contains(&thunk.digest()))?;
+            self.inner().memo.compact(&|it| !is_removed(it))?;
         }
         removed += self.inner().recorded.count();
         if !dry_run {
@@ -177,50 +215,29 @@ impl Store {
         Ok(())
     }
 
-    /// Removes the results from the memo that lack some of their objects.
-    fn compact_memo(&self) -> Result<(), StoreError> {
-        let memo = &self.inner().memo;
-        let here = |digest: Digest| self.inner().layout.blob(digest).exists();
-        self.inner().recorded.retain(here);
-        let mut void = HashSet::new();
-        let mut thunks = Vec::new();
-        memo.for_each_thunk(&mut |thunk| thunks.push(thunk))?;
-        for thunk in thunks {
-            let complete = memo
-                .reduction(thunk)?
-                .is_some_and(|found| found.values().all(|value| here(value.digest())));
-            if !complete {
-                void.insert(thunk);
-            }
-        }
-        memo.compact(!void.is_empty(), &|thunk| !void.contains(&thunk))?;
-        Ok(())
-    }
-
-    /// Returns everything that takes space.
-    fn gc_candidates(&self) -> Result<Vec<GcCandidate>, StoreError> {
-        let layout = &self.inner().layout;
-        let (mut candidates, linked) = self.trees()?;
+    /// Calls `take` with everything that takes space.
+    fn for_each_candidate(
+        &self,
+        (trees, linked): &(Vec<GcCandidate>, HashMap<u64, SystemTime>),
+        take: &mut dyn FnMut(GcCandidate),
+    ) -> Result<(), StoreError> {
+        trees.iter().cloned().for_each(&mut *take);
         for top in ["blobs", "exec"] {
-            for_each_object(&layout.path(top), None, &mut |prefix, path, metadata| {
-                let rest = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-                let used = sys::access_time(metadata);
-                candidates.push(GcCandidate {
-                    path: path.to_owned(),
-                    digest: layout::digest_of_entry(prefix, rest),
-                    bytes: sys::disk_bytes(metadata),
-                    inode: metadata.ino(),
-                    used,
-                });
-                Ok(())
-            })?;
+            for_each_object(
+                &self.inner().layout.path(top),
+                None,
+                &mut |prefix, path, metadata| {
+                    let rest = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+                    let (inode, own) = (metadata.ino(), sys::access_time(metadata));
+                    let used = linked.get(&inode).map_or(own, |it| own.max(*it));
+                    let (digest, bytes) =
+                        (layout::digest_of_entry(prefix, rest), sys::disk_bytes(metadata));
+                    take(GcCandidate { rank: used, path: path.to_owned(), digest, bytes, used });
+                    Ok(())
+                },
+            )?;
         }
-        for candidate in &mut candidates {
-            if let Some(used) = linked.get(&candidate.inode) {
-                candidate.used = candidate.used.max(*used);
-            }
-        }
-        Ok(candidates)
+        Ok(())
     }
 
     /// Returns the materialised trees, and the inodes linked into them with the time of last use.
@@ -236,7 +253,7 @@ impl Store {
                 let entry = linked.entry(inode).or_insert(used);
                 *entry = used.max(*entry);
             })?;
-            candidates.push(GcCandidate { path, digest: None, bytes, inode: metadata.ino(), used });
+            candidates.push(GcCandidate { rank: used, path, digest: None, bytes, used });
         }
         Ok((candidates, linked))
     }

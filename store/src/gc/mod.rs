@@ -10,16 +10,18 @@
 //! it is shared by all processes, and survives whatever the object survives.
 //!
 //! 1. Mark: list all objects, and those reachable from pins.
-//! 2. Sort by last use and worth. An object that is linked into a materialised tree is as recent as the tree.
+//! 2. Choose the next batch by last use and worth, which bounds the memory. An object that is linked into a materialised tree is as recent as the tree.
 //! 3. Sweep: move an object away, and check it again. If it was used meanwhile, it is moved back,
 //!    so that a process that found it there finds it again.
-//! 4. Compact the log, because reductions without their values are void.
+//! 4. Remove the results and copies that have lost their values.
 
 mod eviction;
 mod free_space;
+mod overhead;
 pub(crate) mod quota;
 pub(crate) mod reachability;
 pub(crate) mod session;
+pub(crate) mod sweeping;
 pub(crate) mod tree_size;
 pub(crate) mod worth;
 

@@ -26,8 +26,7 @@ use std::time::{Duration, Instant, SystemTime};
 use parking_lot::{Condvar, Mutex};
 
 use crate::Store;
-use crate::gc::session;
-use crate::gc::{GcOptions, GcReport};
+use crate::gc::{GcOptions, GcReport, overhead, session};
 use crate::store::error::{Context, StoreError};
 use crate::store::layout::Layout;
 use crate::sys::lock::FileLock;
@@ -100,7 +99,7 @@ impl Growth {
     }
 
     fn step(&self) -> u64 {
-        (self.quota_bytes.load(Ordering::Relaxed) / 16).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX)
+        (self.quota_bytes.load(Ordering::Relaxed) / 32).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX)
     }
 
     fn is_due(&self) -> bool {
@@ -253,25 +252,25 @@ impl Store {
     /// Collects if the store exceeds its quota or the file system is nearly full, and no other process
     /// is collecting. Returns the report if it did.
     pub(crate) fn enforce_quota(&self) -> Result<Option<GcReport>, StoreError> {
-        let quota_bytes = self.quota_bytes();
+        let room = self.room_in(self.quota_bytes());
         match self.note_growth()? {
-            Some(bytes) if bytes <= quota_bytes && self.missing_bytes() == 0 => return Ok(None),
+            Some(bytes) if bytes <= room && self.missing_bytes() == 0 => return Ok(None),
             _ => {}
         }
         let (file, path) = self.collection_lock()?;
         let Some(_lock) = FileLock::try_acquire(&file, &path)? else { return Ok(None) };
-        let added_before = self.inner().blobs.growth.added();
-        let counted = self.collect(&GcOptions { quota_bytes, dry_run: true })?;
-        if counted.removed == 0 && counted.excess_bytes == 0 {
-            self.note_usage(counted.kept_bytes, added_before)?;
-            return Ok(None);
-        }
-        let left = (u128::from(quota_bytes) * u128::from(LEFT_PERCENT) / 100) as u64;
-        let report = self.collect(&GcOptions { quota_bytes: left, dry_run: false })?;
-        if counted.excess_bytes > 0 {
+        let left = (u128::from(room) * u128::from(LEFT_PERCENT) / 100) as u64;
+        let fits = |counted: &GcReport| counted.kept_bytes <= room && self.missing_bytes() == 0;
+        let report = self.collect(&|counted| if fits(counted) { room } else { left })?;
+        if report.excess_bytes > 0 && !fits(&report) {
             self.request_space()?;
         }
-        Ok(Some(report))
+        Ok(Some(report).filter(|it| it.removed > 0 || it.excess_bytes > 0))
+    }
+
+    /// Returns the part of a size of the store that its log, its index and its directories leave to objects.
+    pub fn room_in(&self, bytes: u64) -> u64 {
+        overhead::room_in(&self.inner().layout, bytes)
     }
 
     /// Collects until the store has at most this size, which may be less than its quota. Returns false if too many
@@ -279,8 +278,9 @@ impl Store {
     pub fn reduce_to(&self, bytes: u64) -> Result<bool, StoreError> {
         let (file, path) = self.collection_lock()?;
         let _lock = FileLock::acquire(&file, &path)?;
+        let bytes = bytes.min(self.room_in(self.quota_bytes()));
         let spare = bytes / 100 * (100 - LEFT_PERCENT);
-        let report = self.collect(&GcOptions { quota_bytes: bytes - spare, dry_run: false })?;
+        let report = self.collect(&|_| bytes - spare)?;
         if report.kept_bytes > bytes {
             self.request_space()?;
         }
@@ -333,6 +333,7 @@ impl Store {
     /// Declares that this process checks [`Store::space_requested_at`] and renews its session if it
     /// can.
     pub fn mark_session_renewable(&self) -> Result<(), StoreError> {
+        self.inner().memo.make_lasting();
         self.inner().session.mark_renewed()
     }
 

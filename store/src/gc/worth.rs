@@ -3,7 +3,6 @@
 //! An input is only read again, but an output costs the run of its thunk. The time since the last use of an output is
 //! therefore divided by a factor that grows with the CPU time per byte of its result.
 
-use std::collections::HashMap;
 use std::time::SystemTime;
 
 use mesh_protocol::name::Digest;
@@ -11,6 +10,7 @@ use mesh_protocol::thunk::Reduction;
 
 use crate::Store;
 use crate::blob::table::{Key, Table};
+use crate::memo::tables;
 use crate::store::error::StoreError;
 
 /// Rate at which an object that costs no run comes back, in bytes per microsecond.
@@ -34,9 +34,14 @@ fn key(object: &Digest) -> Key<'_> {
     Key { bucket: u16::from_le_bytes([first, second]), subject: &object.sha256, version: &[] }
 }
 
+fn packed(object: Digest, factor: u8) -> u64 {
+    u64::from_be_bytes(std::array::from_fn(|at| if at < 7 { object.sha256[at] } else { factor }))
+}
+
 /// The factors of all outputs.
 pub(super) struct Worth<'a> {
-    of_memo: HashMap<Digest, u8>,
+    /// Seven bytes of the hash of an output and its factor, sorted.
+    of_memo: Vec<u64>,
     of_others: Option<&'a WorthTable>,
     now: SystemTime,
 }
@@ -44,8 +49,17 @@ pub(super) struct Worth<'a> {
 impl Worth<'_> {
     /// Returns the time at which an object counts as last used.
     pub(super) fn last_use(&self, object: Option<Digest>, used: SystemTime) -> SystemTime {
+        // Nearly every result has the empty object, whose removal frees nothing.
+        if object.is_some_and(|it| it.length == 0) {
+            return self.now;
+        }
         let noted = |object| Some(self.of_others?.get(&key(&object))?[0]);
-        let factor = object.and_then(|it| self.of_memo.get(&it).copied().or_else(|| noted(it)));
+        let highest = |object| {
+            let bound = packed(object, u8::MAX);
+            let found = *self.of_memo[..self.of_memo.partition_point(|it| *it <= bound)].last()?;
+            (found >> 8 == bound >> 8).then_some(found as u8)
+        };
+        let factor = object.and_then(|it| highest(it).or_else(|| noted(it)));
         match (factor, self.now.duration_since(used)) {
             (Some(factor @ 2..), Ok(idle)) => self.now - idle / factor.into(),
             _ => used,
@@ -63,13 +77,18 @@ impl Store {
     }
 
     pub(super) fn worth(&self) -> Result<Worth<'_>, StoreError> {
-        let mut of_memo = HashMap::new();
-        self.for_each_reduction(&mut |reduction| {
-            for output in reduction.values() {
-                let known = of_memo.entry(output.digest()).or_insert(1);
-                *known = factor(&reduction).max(*known);
-            }
+        let mut of_memo = Vec::new();
+        let mut add = |result: &Reduction| {
+            let factor = factor(result);
+            let outputs = result.values().filter(|it| factor > 1 && it.digest().length > 0);
+            of_memo.extend(outputs.map(|it| packed(it.digest(), factor)));
+        };
+        self.for_each_reduction(&mut |it| add(&it))?;
+        self.inner().memo.for_each(tables::Table::Copies, &mut |entry| {
+            entry.attestation()?.iter().for_each(|it| add(&it.reduction));
+            Ok(())
         })?;
+        of_memo.sort_unstable();
         let of_others = Some(&self.inner().worth).filter(|table| table.path().exists());
         Ok(Worth { of_memo, of_others, now: SystemTime::now() })
     }

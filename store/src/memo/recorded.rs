@@ -3,8 +3,8 @@
 //! A thunk has one result. A command has one for each state of the files that it reads, so its key leads to a list of
 //! objects. These are collected like any others, and their entries with them.
 //!
-//! The entries are in a [`Table`] instead of the log, which most processes read into memory: a million commands cost
-//! no memory and no `fsync`, and delay no build. A lost entry only makes a command run again.
+//! The entries are in a [`Table`] instead of the log: a million commands cost no `fsync`, and delay no build.
+//! A lost entry only makes a command run again.
 
 use std::io;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! The owners of thunks and of their results.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
 use mesh_protocol::disclosure::{Readers, Restriction};
@@ -12,6 +12,7 @@ use mesh_protocol::wire::copies::RunMark;
 use super::inquiry::{Inquiry, is_of_system};
 use super::owners::Owners;
 use super::{Refusal, process};
+use crate::gc::sweeping::Hashes;
 use crate::{Store, StoreError};
 
 /// Maximum number of thunks, and of trees, about which facts stay in memory.
@@ -206,11 +207,13 @@ impl Store {
 
     /// Removes the marks of files, objects and results that are gone.
     pub(crate) fn sweep_marks(&self) -> Result<(), StoreError> {
-        let mut used = HashSet::new();
+        let mut used = Hashes::default();
         self.for_each_reduction(&mut |it| {
-            used.extend(name_of_run(&it).into_iter().chain([it.thunk.digest()]));
+            name_of_run(&it).iter().chain([&it.thunk.digest()]).for_each(|it| used.add(&it.sha256));
         })?;
-        let is_used = |name| used.contains(&name) || self.inner().layout.blob(name).exists();
+        let is_of_result = used.sorted();
+        let is_used =
+            |name: Digest| is_of_result(&name.sha256) || self.inner().layout.blob(name).exists();
         self.privacy().0.marks.sweep(is_used);
         Ok(())
     }

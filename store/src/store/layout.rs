@@ -5,7 +5,7 @@
 //! blobs/ab/cdef…-123     objects, mode 0444, by hash and length
 //! exec/ab/cdef…-123      their executable twins, mode 0555, created on demand
 //! trees/<hex>/…          materialised trees: hard links to the two above
-//! log                    reductions, pins, tombstones           (log.lock: the appender)
+//! log                    reductions, pins, tombstones, copies   (log.lock: the appender)
 //! results  makers        objects with results of watched commands, by key and by output; may be deleted
 //! puts                   objects put by people, to be announced to others; may be deleted
 //! owners/…               projects from which files, objects and results were made
@@ -13,7 +13,8 @@
 //! checksums              for verifying large objects again; may be deleted
 //! stat-cache             names of the user's files by their inodes and times; may be deleted
 //! durable                time up to which blobs are on the disk, not only in its cache
-//! index/sled  index/clean  data that can be rebuilt             (index.lock: the owner)
+//! index/…                where the log has each key; may be deleted (index/lock: the owner)
+//! member                 exists while the store belongs to a member
 //! sessions/…             one locked file per process that has the store open
 //! tmp/…                  files that are being written
 //! jobs/<user>/…          roots of the jobs that the container engine runs

@@ -32,6 +32,7 @@ use crate::gc::worth::WorthTable;
 use crate::memo::Memo;
 use crate::memo::log::record::Kind;
 use crate::memo::recorded::Recorded;
+use crate::memo::tables::Table;
 use crate::privacy::Privacy;
 use crate::sys::{self, open_files};
 use crate::{ExportOptions, Notice, ObjectReader, ReceiveResult, StoreError, StoreOptions};
@@ -287,31 +288,37 @@ impl Store {
 
     /// Revokes all unconfirmed reductions, except those that name only volunteers whose ids are still valid.
     pub fn withdraw_unconfirmed(&self, is_valid: impl Fn(&str) -> bool) -> Result<(), StoreError> {
-        for thunk in self.reduced_thunks()? {
-            let Some(reduction) = self.0.memo.reduction(thunk)? else { continue };
-            let Some(mut volunteers) = reduction.unconfirmed_by().map(Iterator::peekable) else {
-                continue;
-            };
-            if volunteers.peek().is_none() || !volunteers.all(&is_valid) {
-                self.forget(thunk)?;
+        let mut void = Vec::new();
+        self.for_each_reduction(&mut |reduction| {
+            if let Some(mut volunteers) = reduction.unconfirmed_by().map(Iterator::peekable)
+                && (volunteers.peek().is_none() || !volunteers.all(&is_valid))
+            {
+                void.push(reduction.thunk);
             }
-        }
+        })?;
+        void.into_iter().try_for_each(|thunk| self.forget(thunk))?;
         self.flush()
     }
 
     /// Returns all thunks with known reductions, whether or not their values are in the store.
     pub fn reduced_thunks(&self) -> Result<Vec<ThunkName>, StoreError> {
         let mut thunks = Vec::new();
-        self.0.memo.for_each_thunk(&mut |thunk| thunks.push(thunk))?;
+        self.for_each_reduction(&mut |it| thunks.push(it.thunk))?;
+        thunks.sort_unstable();
         Ok(thunks)
+    }
+
+    /// Returns the thunks that have got a reduction in about the last `bytes` of the log, the latest last.
+    pub fn last_reduced_thunks(&self, bytes: u64) -> Result<Vec<ThunkName>, StoreError> {
+        self.0.memo.last_thunks(bytes)
     }
 
     /// Calls `take` with every reduction, even if it is unconfirmed or lacks values.
     pub fn for_each_reduction(&self, take: &mut dyn FnMut(Reduction)) -> Result<(), StoreError> {
-        for thunk in self.reduced_thunks()? {
-            self.0.memo.reduction(thunk)?.into_iter().for_each(&mut *take);
-        }
-        Ok(())
+        self.0.memo.for_each(Table::Reductions, &mut |entry| {
+            entry.reduction()?.into_iter().for_each(&mut *take);
+            Ok(())
+        })
     }
 
     /// Records a reduction. All processes see it at once, and it survives the end of this process.
@@ -328,11 +335,9 @@ impl Store {
         self.0.memo.is_forgotten(thunk)
     }
 
-    /// Lets this process miss all but the latest reductions, so that its memory does not grow with the memo. Has an
-    /// effect only before the first look-up.
-    pub fn find_only_recent(&self) {
-        self.0.memo.find_only_recent();
-    }
+    /// Has no effect, because no process keeps the memo in memory.
+    #[doc(hidden)]
+    pub fn find_only_recent(&self) {}
 
     /// Revokes the reduction of a thunk. A later one is valid again.
     pub fn forget(&self, thunk: ThunkName) -> Result<(), StoreError> {
@@ -358,7 +363,7 @@ impl Store {
         self.0.memo.pins()
     }
 
-    fn append(&self, kind: Kind, digest: Digest, body: &[u8]) -> Result<(), StoreError> {
+    pub(crate) fn append(&self, kind: Kind, digest: Digest, body: &[u8]) -> Result<(), StoreError> {
         self.0.memo.append(kind, digest, body)?;
         self.0.committer.request(kind);
         Ok(())

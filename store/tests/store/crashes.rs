@@ -58,15 +58,18 @@ fn check_after_crash(store: &Store, flushed: u32) {
 #[test]
 fn a_killed_writer_loses_no_flushed_results() {
     let home = tempfile::tempdir().unwrap();
-    let (mut child, flushed) = writer(home.path(), 3);
+    // Enough for the index to get files.
+    let (mut child, flushed) = writer(home.path(), 25);
     child.kill().unwrap();
     child.wait().unwrap();
     let store = open(home.path());
+    check_after_crash(&store, flushed);
     let rebuilt = Notice::IndexRebuilt(RebuildReason::UncleanShutdown);
     assert_eq!(store.take_notices(), [rebuilt]);
-    check_after_crash(&store, flushed);
     drop(store);
-    assert_eq!(open(home.path()).take_notices(), []);
+    let store = open(home.path());
+    check_after_crash(&store, flushed);
+    assert_eq!(store.take_notices(), []);
 }
 
 /// A small file system for one test, if this user may mount one.

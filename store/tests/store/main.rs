@@ -2,6 +2,8 @@
 #![allow(clippy::unwrap_used)] // a failed step fails the test
 
 mod crashes;
+mod index;
+mod year;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -588,23 +590,6 @@ fn a_verification_removes_a_damaged_tree_that_another_process_trusts() {
     fs::write(file(), "date").unwrap();
     assert_eq!(removed(), 1);
     assert_eq!(fs::read(file()).unwrap(), b"data");
-}
-
-#[test]
-fn a_handle_that_finds_only_recent_reductions_still_lists_all() {
-    let home = tempfile::tempdir().unwrap();
-    let (node, command) = (open(home.path()), open(home.path()));
-    command.find_only_recent();
-    let (old, mut later) = (reduction(&node, "old"), reduction(&node, "later"));
-    node.record(&old).unwrap();
-    for number in 0..17_000_u32 {
-        later.thunk = ThunkName(Digest::of(&number.to_le_bytes()));
-        node.record(&later).unwrap();
-    }
-    let finds = |thunk| command.find_reduction(thunk).unwrap().is_some();
-    assert_eq!([old.thunk, later.thunk].map(finds), [false, true]);
-    assert_eq!(command.reduced_thunks().unwrap().len(), 17_001);
-    assert!(finds(old.thunk) && command.take_notices().is_empty());
 }
 
 #[test]

@@ -164,3 +164,112 @@ fn the_copies_of_a_revoked_member_count_no_longer() {
     members.home(0).ok(["revoke", "n1"]);
     assert_eq!(checkouts.build_units(members.home(0), "second", 2), (2, 0));
 }
+
+#[test]
+fn a_revocation_removes_fetched_results_and_what_was_made_from_them() {
+    let (members, checkouts) = (idle_members(3), Checkouts::new());
+    let link = format!("echo 'all.a: u0.o u1.o; ar rcD $@ $^' >> Makefile; {MAKE} all.a");
+    checkouts.build_units(members.home(1), "first", 2);
+    checkouts.units("second", 2);
+    assert_eq!(checkouts.counts(members.home(2), "second", &link), (1, 2));
+    members.home(0).ok(["revoke", "n1"]);
+    let predict =
+        || checkouts.said(members.home(2), "second", "mesh explain -- cc -c -o u0.o u0.c");
+    wait_until("the revocation", || predict().contains("The call would run"));
+    let (ran, _) =
+        checkouts.counts(members.home(2), "second", &format!("rm *.o *.a; {MAKE} all.a"));
+    assert!(ran >= 2, "{ran}");
+}
+
+#[test]
+fn results_of_builds_without_a_node_get_their_copies_later() {
+    let (mut members, checkouts) = (idle_members(2), Checkouts::new());
+    members.take(1).kill();
+    assert_eq!(checkouts.build_units(members.home(1), "first", 3), (3, 0));
+    members.start(1);
+    wait_until("the copies", || copies_of(members.home(0)).0 == 3);
+    members.take(1).kill();
+    assert_eq!(checkouts.build_units(members.home(0), "second", 3), (0, 3));
+}
+
+#[test]
+fn a_member_that_stops_replaces_collected_copies_and_names_what_stays() {
+    let (members, checkouts) = (idle_members(2), Checkouts::new());
+    checkouts.build_units(members.home(1), "first", 3);
+    settle((0..2).map(|at| members.home(at)));
+    wait_until("the collection", || {
+        members.home(0).ok(["gc", "--quota", "1K"]);
+        copies_of(members.home(0)).0 == 0
+    });
+    assert_eq!(members.home(1).run(["stop"]).stderr, "");
+    assert_eq!(checkouts.build_units(members.home(0), "second", 3), (0, 3));
+    let said = members.home(0).run(["stop"]).stderr;
+    assert!(said.contains("no running member has taken, and that stay here: 3"), "{said}");
+}
+
+#[test]
+fn restarts_of_one_member_after_the_other_add_no_copies() {
+    let (mut members, checkouts) = (idle_members(6), Checkouts::new());
+    let total = |members: &TestMesh| {
+        settle((0..6).map(|at| members.home(at)));
+        (0..6).map(|at| copies_of(members.home(at)).0).sum::<u64>()
+    };
+    checkouts.build_units(members.home(0), "first", 20);
+    let before = total(&members);
+    for at in 1..6 {
+        members.take(at).kill();
+        settle((0..6).filter(|it| *it != at).map(|at| members.home(at)));
+        members.start(at);
+        assert_eq!(total(&members), before);
+    }
+}
+
+#[test]
+fn a_large_output_of_a_short_step_is_fetched_and_not_copied() {
+    let (members, checkouts) = (idle_members(2), Checkouts::new());
+    for name in ["first", "second"] {
+        checkouts.units(name, 1);
+        checkouts.write(name, [("common.h", "#define VALUE 1\nchar large[30 << 20] = {1};\n")]);
+    }
+    assert_eq!(checkouts.counts(members.home(1), "first", MAKE), (1, 0));
+    settle((0..2).map(|at| members.home(at)));
+    assert_eq!(copies_of(members.home(0)).0, 0);
+    assert_eq!(checkouts.counts(members.home(0), "second", MAKE), (0, 1));
+}
+
+#[test]
+fn a_full_keeper_makes_room_for_new_results() {
+    let (members, checkouts) = (idle_members(1), Checkouts::new());
+    let keeper =
+        Member::join(members.home(0), "small", "member", &["--slots", "0", "--disk", "16M"]);
+    for (name, value) in [("a", 1), ("b", 2), ("c", 3), ("reader", 3)] {
+        checkouts.units(name, 7);
+        let header = format!("#define VALUE 1\nchar large[1 << 20] = {{{value}}};\n");
+        checkouts.write(name, [("common.h", header)]);
+    }
+    for name in ["a", "b", "c"] {
+        checkouts.counts(members.home(0), name, MAKE);
+        wait_until_copied(members.home(0));
+    }
+    let reader = Member::join(members.home(0), "reader", "submitter", &[]);
+    settle([members.home(0), &keeper.home, &reader.home]);
+    members.home(0).ok(["stop"]);
+    assert_eq!(checkouts.counts(&reader.home, "reader", MAKE), (0, 7));
+}
+
+#[test]
+fn each_member_has_the_figures_of_the_team() {
+    let (members, checkouts) = (idle_members(3), Checkouts::new());
+    checkouts.build_units(members.home(0), "first", 4);
+    settle((0..3).map(|at| members.home(at)));
+    assert_eq!(checkouts.build_units(members.home(1), "second", 4), (0, 4));
+    let said = checkouts.said(members.home(1), "second", "mesh explain u0.o");
+    assert!(said.contains("It has come from the member n"), "{said}");
+    let stats: Value = serde_json::from_str(&members.home(2).ok(["stats", "--json"])).unwrap();
+    let figures = ["members", "reused", "executed"].map(|key| stats["team"][key].as_u64());
+    assert_eq!(figures, [3, 4, 4].map(Some), "{stats}");
+    assert!(stats["team"]["oldest_copy_days"].as_u64().is_some_and(|it| it <= 1), "{stats}");
+    let text = members.home(2).ok(["stats"]);
+    let words = Vec::from_iter(text.split_whitespace()).join(" ");
+    assert!(words.contains("steps from cache 4 50 % steps run 4 50 % 4 100 % new"), "{text}");
+}

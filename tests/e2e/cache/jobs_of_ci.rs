@@ -2,9 +2,9 @@
 
 use std::os::unix::fs::chown;
 
-use mesh_tests::{MeshHome, NodeProcess, Report, binary, finished, skip};
+use mesh_tests::{MeshHome, NodeProcess, Report, binary, finished, skip, wait_until};
 
-use super::{Checkouts, MAKE, ON_LOOPBACK, idle_members, on_loopback};
+use super::{Checkouts, MAKE, ON_LOOPBACK, idle_members, on_loopback, wait_until_copied};
 
 /// Builds a new checkout in a new home with a ticket, and returns the numbers of steps that ran and were reused.
 fn job(checkouts: &Checkouts, ticket: &str, name: &str, count: usize) -> (u64, u64) {
@@ -126,4 +126,102 @@ fn another_user_debugs_what_a_destroyed_container_has_built() {
         &format!("cd /; {} {}/out/program", super::debugging::GDB, own.display()),
     );
     assert!(shown.contains("return *place + 1;"), "{shown}");
+}
+
+#[test]
+fn each_recipe_hands_over_and_builds_alone_with_an_empty_secret() {
+    let (members, checkouts) = (idle_members(1), Checkouts::new());
+    let ticket = members.home(0).ok(["invite", "--uses", "unlimited"]);
+    let recipes = [
+        "mesh join --ephemeral --detach; mesh make -s; mesh stop",
+        "make -s CC='mesh cc'; mesh stop",
+    ];
+    for (recipe, count) in recipes.into_iter().zip(1..) {
+        for secret in ["", &ticket] {
+            let (runner, name) = (on_loopback(), format!("job{count}-{}", secret.len()));
+            checkouts.units(&name, count);
+            let done = checkouts.shell(
+                &runner,
+                &name,
+                &format!("set -e; export MESH_TICKET={secret}; {recipe}"),
+            );
+            mesh_tests::end_env_processes(&format!("MESH_HOME={}", runner.home().display()));
+            let wanted =
+                if secret.is_empty() { "is empty, so this runs alone" } else { "handed over" };
+            assert!(done.code == Some(0) && done.stderr.contains(wanted), "{done:?}");
+        }
+        assert_eq!(
+            checkouts.build_units(members.home(0), &format!("own{count}"), count),
+            (0, count as u64)
+        );
+    }
+    let lasting = MeshHome::new().run(["join", "--no-mdns", "--listen", "127.0.0.1:0", &ticket]);
+    assert_ne!(lasting.code, Some(0), "{lasting:?}");
+}
+
+#[test]
+fn jobs_of_one_runner_share_the_node_until_the_last_has_ended() {
+    let (members, checkouts, runner) = (idle_members(1), Checkouts::new(), on_loopback());
+    let ticket = members.home(0).ok(["invite"]);
+    checkouts.units("first", 3);
+    let line = format!(
+        "set -e; export MESH_TICKET={ticket}; mkfifo begun ended
+        mesh join --ephemeral --detach
+        mesh build -- sh -c 'echo > begun; read line < ended; make -s' &
+        read line < begun; mesh build -- true; mesh stop; echo > ended; wait $!"
+    );
+    let done = checkouts.shell(&runner, "first", &line);
+    assert!(done.code == Some(0) && done.stderr.contains("handed over 3 results"), "{done:?}");
+    assert_eq!(runner.run(["status"]).code, Some(69));
+    assert_eq!(checkouts.build_units(members.home(0), "second", 3), (0, 3));
+}
+
+#[test]
+fn the_node_of_a_killed_job_ends() {
+    let (members, checkouts, runner) = (idle_members(1), Checkouts::new(), on_loopback());
+    let ticket = members.home(0).ok(["invite"]);
+    let line = format!(
+        "mkfifo begun; MESH_TICKET={ticket} mesh build -- sh -c 'echo > begun; sleep 99' > log 2>&1 &
+        read line < begun; kill -9 $!"
+    );
+    checkouts.shell(&runner, ".", &line).ok();
+    wait_until("the end of the node", || runner.run(["status"]).code == Some(69));
+}
+
+#[test]
+fn any_admin_admits_the_jobs_of_a_ticket_and_its_revocation_removes_their_results() {
+    let (mut members, checkouts, server) = (idle_members(1), Checkouts::new(), MeshHome::new());
+    let invitation = members.home(0).ok(["invite", "--role", "admin"]);
+    let mut node = NodeProcess::join(&server, &[&invitation, "--name", "server", "--slots", "0"]);
+    node.wait_for_line("n0 connected");
+    let invite = || members.home(0).ok(["invite", "--uses", "unlimited"]);
+    wait_until("the address of the second admin", || {
+        invite().parse::<mesh_protocol::wire::admission::Ticket>().unwrap().at_each_admin().len()
+            == 2
+    });
+    let (ticket, withdrawn) = (invite(), invite());
+    members.home(0).ok(["withdraw", &withdrawn]);
+    assert_eq!(job(&checkouts, &ticket, "first", 2), (2, 0));
+    wait_until_copied(members.home(0));
+    members.take(0).kill();
+    assert_eq!(job(&checkouts, &ticket, "second", 2), (0, 2));
+    assert_eq!(job(&checkouts, &withdrawn, "third", 2), (2, 0));
+
+    assert_eq!(checkouts.build_units(&server, "own", 2), (0, 2));
+    server.ok(["revoke", &ticket]);
+    let predict = || checkouts.said(&server, "own", "mesh explain -- cc -c -o u0.o u0.c");
+    wait_until("the revocation", || predict().contains("The call would run"));
+    assert_eq!(job(&checkouts, &ticket, "fourth", 2), (2, 0));
+}
+
+#[test]
+fn a_list_of_builders_that_matches_nobody_is_named() {
+    let (members, checkouts) = (idle_members(1), Checkouts::new());
+    for entry in ["sever", "0123abcd"] {
+        checkouts.units(entry, 1);
+        checkouts
+            .write(entry, [(".mesh.toml", format!("[workers]\nresults-from = [\"{entry}\"]\n"))]);
+        let said = checkouts.said(members.home(0), entry, "mesh make -s");
+        assert!(said.contains(&format!("names \"{entry}\", but no member")), "{said}");
+    }
 }

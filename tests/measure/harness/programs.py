@@ -27,6 +27,12 @@ def build_delay() -> Path:
     return TARGET / "debug/examples/mesh-tests-delay"
 
 
+def build_fill() -> Path:
+    """Builds the program that fills stores in bulk."""
+    subprocess.run([*BUILD, "--release", "-p", "mesh-tests", "--example", "mesh-tests-fill"], cwd=ROOT, check=True)
+    return TARGET / "release/examples/mesh-tests-fill"
+
+
 def describe_machine(mesh: Path) -> str:
     """Returns the cores, the load and the kernel of this machine, the hash of a binary, and the date."""
     return (

@@ -28,6 +28,7 @@ use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::stderr;
+use crate::views::team_use::TeamUse;
 use crate::views::timeline::{self, Timeline};
 
 /// A browser opens several connections for each tab, and sends the cookies of all programs on this host.
@@ -38,13 +39,14 @@ const JSON: &str = "application/json";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Path, media type and content of the files of the page.
-const FILES: [(&str, &str, &str); 8] = [
+const FILES: [(&str, &str, &str); 9] = [
     ("", "text/html; charset=utf-8", include_str!("../../../dashboard/index.html")),
     ("style.css", "text/css; charset=utf-8", include_str!("../../../dashboard/style.css")),
     ("icon.svg", "image/svg+xml", include_str!("../../../dashboard/icon.svg")),
     ("main.js", SCRIPT, include_str!("../../../dashboard/main.js")),
     ("page.js", SCRIPT, include_str!("../../../dashboard/page.js")),
     ("pool.js", SCRIPT, include_str!("../../../dashboard/pool.js")),
+    ("team.js", SCRIPT, include_str!("../../../dashboard/team.js")),
     ("builds.js", SCRIPT, include_str!("../../../dashboard/builds.js")),
     ("timeline.js", SCRIPT, include_str!("../../../dashboard/timeline.js")),
 ];
@@ -125,10 +127,11 @@ impl Dashboard {
     }
 }
 
-/// Answers a request about builds.
+/// Answers a request about builds, here or of the team.
 fn builds(home: &Path, path: &str) -> Option<String> {
     let timeline = |id| Timeline::read(home, id);
     Some(match Vec::from_iter(path.split('/'))[..] {
+        ["team"] => json!(TeamUse::of(home).map(|it| it.json())).to_string(),
         ["builds"] => json!(Vec::from_iter(timeline::recent(home))).to_string(),
         ["builds", id] => {
             let names = members::saved_names();

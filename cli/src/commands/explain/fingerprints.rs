@@ -12,6 +12,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::records::name_of_results;
 use mesh_protocol::thunk::Thunk;
+use mesh_protocol::wire::cache_use::MissCause;
 use mesh_store::{Store, files};
 use serde::{Deserialize, Serialize};
 
@@ -91,6 +92,16 @@ impl Difference {
         match self {
             Self::Content(path) | Self::Unread(path) => Some(path),
             Self::MapPaths(_) | Self::Word(_) | Self::FurtherWords | Self::Unlisted => None,
+        }
+    }
+
+    pub(super) fn cause(&self) -> MissCause {
+        match (self, self.file()) {
+            (Self::Unlisted, _) => MissCause::Unlisted,
+            (Self::MapPaths(_), _) => MissCause::MapPaths,
+            (_, Some(path)) if path.starts_with('/') => MissCause::System,
+            (_, Some(_)) => MissCause::Sources,
+            (_, None) => MissCause::Arguments,
         }
     }
 

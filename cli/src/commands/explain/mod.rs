@@ -157,6 +157,13 @@ fn explain_step(
             ))?;
         }
     }
+    let result = store.find_recorded(origin.thunk)?.filter(|_| origin.reused);
+    if let Some(builder) = result.map_or(Ok(None), |it| store.copies().builder_of(&it))? {
+        print_line(format_args!(
+            "It has come from the member {}.",
+            crate::ui::escaped(&builder.name)
+        ))?;
+    }
     colleague.iter().try_for_each(print_colleague)?;
     print_path_dependence(origin.path_bound.as_deref())
 }

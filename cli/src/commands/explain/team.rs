@@ -21,6 +21,7 @@ use super::packages;
 use crate::commands::members;
 use crate::config::{self, home};
 use crate::record::Summary;
+use crate::views::statistics;
 
 /// Number of steps that the end of a build describes in any case. Each costs about half a millisecond.
 const STEPS_MIN: usize = 256;
@@ -179,7 +180,7 @@ impl Misses {
         let earlier =
             earlier.and_then(|it| read(store, it.outputs.values().next()?.object().digest()));
         let (mut own, mut reasons) = (earlier.unwrap_or_default(), BTreeMap::<_, u64>::new());
-        let (begun, mut described) = (Instant::now(), 0);
+        let (begun, mut described, mut causes) = (Instant::now(), 0, Vec::new());
         for step in &ran {
             if described >= STEPS_MIN && begun.elapsed() > summary.elapsed / TIME_PARTS {
                 break;
@@ -189,12 +190,19 @@ impl Misses {
             let step = self.project.step(store, &thunk);
             own.add(&step);
             let Some(Colleague { member, differences }) = nearest(&others, &step) else { continue };
+            causes.extend(differences.iter().map(Difference::cause).min());
             for difference in differences.into_iter().filter(|it| self.is_news(it)) {
                 *reasons.entry((difference, member.clone())).or_default() += 1;
             }
         }
         // Without them, other members only get no explanation.
         let _ = self.share(store, &own);
+        if !causes.is_empty() {
+            // They would count as not compared.
+            let _ = statistics::update(|all| {
+                causes.into_iter().for_each(|it| *all.misses.entry(it).or_default() += 1)
+            });
+        }
         let most = reasons.into_iter().min_by_key(|(_, count)| Reverse(*count));
         let ((difference, member), count) = most.filter(|(_, count)| *count >= MISSES_MIN)?;
         let bound = if described < ran.len() { "at least " } else { "" };

@@ -17,6 +17,7 @@ mod absences;
 mod behaviour;
 mod clock;
 mod connections;
+mod deputies;
 mod details;
 mod dial_error;
 mod dialler;
@@ -462,6 +463,10 @@ impl SwarmHandle {
 
     /// Invalidates a ticket.
     pub async fn withdraw(&self, ticket: TicketId) -> Result<(), MembershipError> {
+        let has_deputies = self.membership.lock().has_deputies_for(ticket);
+        if has_deputies {
+            self.revoke(ticket.as_closing()).await?;
+        }
         self.membership.commit(move |membership| membership.withdraw(ticket)).await
     }
 
@@ -544,6 +549,11 @@ impl SwarmHandle {
     pub(crate) fn is_excluded(&self, volunteer: PeerId) -> bool {
         let membership = self.membership.lock();
         membership.is_convicted(volunteer) || membership.is_revoked(volunteer)
+    }
+
+    /// Returns the revoked members and tickets.
+    pub(crate) fn revoked_peers(&self) -> std::collections::BTreeSet<PeerId> {
+        self.membership.lock().revocations().map(|it| it.peer).collect()
     }
 
     /// Returns the certificate of this node.

@@ -7,10 +7,12 @@ use std::sync::{Arc, Weak};
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::wire::admission::Roles;
+use mesh_protocol::wire::admission::{Roles, SharedTickets};
 use mesh_protocol::wire::copies::{Attestation, CopyId, CopyRequest, CopyResponse, Room};
 use mesh_protocol::wire::records::RecordKey;
+use mesh_protocol::wire::summaries::{SummaryRequest, SummaryResponse};
 use mesh_store::Store;
+use mesh_store::gc::RELEASE_TIMEOUT;
 
 use super::Copies;
 use crate::frame;
@@ -58,26 +60,16 @@ async fn serve(
         let Some(shared) = shared.upgrade() else { return Ok(()) };
         let Some(copies) = shared.copies.get().cloned() else { return Ok(()) };
         let keeper = Keeper { shared, copies, peer };
-        let response = match CopyRequest::decode(&bytes).map_err(io::Error::other)? {
-            CopyRequest::Greet(greeting) => {
-                let greet = move |Keeper { shared, copies, peer }: &Keeper| {
-                    copies.on_greeting(&shared.store, *peer, greeting);
-                    CopyResponse::Greeting(copies.greeting())
-                };
-                keeper.blocking(greet).await?
-            }
-            CopyRequest::Check(ids) => {
-                let check = move |it: &Keeper| ids.into_iter().map(|id| it.has(id)).collect();
-                CopyResponse::Kept(keeper.blocking(check).await?)
-            }
-            CopyRequest::Offer(_, false) if !leasing.status().await.is_idle() => {
-                CopyResponse::Later
-            }
-            CopyRequest::Offer(all, _) => CopyResponse::Kept(keeper.keep(all).await?),
-            CopyRequest::Ask(keys) => keeper.blocking(move |it| it.find(&keys)).await?,
+        let response = if bytes.starts_with(&SummaryRequest::FORMAT.magic) {
+            let request = SummaryRequest::decode(&bytes).map_err(io::Error::other)?;
+            keeper.blocking(move |it| it.compare(&request)).await??
+        } else if bytes.starts_with(&SharedTickets::FORMAT.magic) {
+            keeper.copies.deputise(peer, &bytes)?
+        } else {
+            let request = CopyRequest::decode(&bytes).map_err(io::Error::other)?;
+            keeper.answer(request, leasing).await?.encode().map_err(io::Error::other)?
         };
         drop(keeper);
-        let response = response.encode().map_err(io::Error::other)?;
         frame::send(&mut stream, &response, limits::RECORDS_IDLE).await?;
     }
     Ok(())
@@ -92,6 +84,27 @@ struct Keeper {
 }
 
 impl Keeper {
+    async fn answer(&self, request: CopyRequest, leasing: &Leasing) -> io::Result<CopyResponse> {
+        Ok(match request {
+            CopyRequest::Greet(greeting) => {
+                let greet = move |Keeper { shared, copies, peer }: &Keeper| {
+                    copies.on_greeting(&shared.store, *peer, greeting);
+                    CopyResponse::Greeting(copies.greeting())
+                };
+                self.blocking(greet).await?
+            }
+            CopyRequest::Check(ids) => {
+                let check = move |it: &Keeper| ids.into_iter().map(|id| it.has(id)).collect();
+                CopyResponse::Kept(self.blocking(check).await?)
+            }
+            CopyRequest::Offer(_, false) if !leasing.status().await.is_idle() => {
+                CopyResponse::Later
+            }
+            CopyRequest::Offer(all, _) => CopyResponse::Kept(self.keep(all).await?),
+            CopyRequest::Ask(keys) => self.blocking(move |it| it.find(&keys)).await?,
+        })
+    }
+
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> T + Send + 'static,
@@ -101,8 +114,22 @@ impl Keeper {
     }
 
     fn has(&self, id: CopyId) -> bool {
-        let all = self.copies.find(&self.shared.store, id.thunk);
-        all.iter().any(|it| it.builder.peer() == id.builder && it.made_s >= id.made_s)
+        self.copies.has(&self.shared.store, id)
+    }
+
+    /// Returns the encoded answer.
+    fn compare(&self, request: &SummaryRequest) -> io::Result<Vec<u8>> {
+        let store = &self.shared.store;
+        let response = match request {
+            SummaryRequest::Have(ids) => {
+                let answers: Result<Vec<_>, _> =
+                    ids.iter().map(|id| store.copies().has(*id)).collect();
+                SummaryResponse::had(&answers.map_err(io::Error::other)?)
+            }
+            SummaryRequest::Use => SummaryResponse::Use(super::cache_use::own(store)),
+            _ => SummaryResponse::Summary(super::summary_of(store)),
+        };
+        response.encode().map_err(io::Error::other)
     }
 
     fn find(&self, keys: &BTreeSet<RecordKey>) -> CopyResponse {
@@ -139,8 +166,8 @@ impl Keeper {
         self.blocking(move |keeper| {
             let store = &keeper.shared.store;
             for copy in wanted.iter().filter(|it| store.is_complete(&it.reduction)) {
-                if !keeper.has(copy.id()) && keeper.copies.hold(copy) {
-                    store.note_worth(&copy.reduction);
+                if !keeper.has(copy.id()) {
+                    keeper.copies.hold(store, copy);
                 }
             }
             ids.into_iter().map(|id| keeper.has(id)).collect()
@@ -151,8 +178,7 @@ impl Keeper {
     /// Returns the results that this node may keep and has room for.
     fn select(&self, mut all: Vec<Attestation>) -> Vec<Attestation> {
         let (store, swarm) = (&self.shared.store, &self.copies.swarm);
-        let is_open = self.copies.greeting().terms.room != Room::None
-            && swarm.has_roles(self.peer, Roles::WORKER);
+        let is_open = self.copies.room() != Room::None && swarm.has_roles(self.peer, Roles::WORKER);
         let (own, name) = (swarm.own(), swarm.name());
         all.retain(|copy| {
             is_open
@@ -160,17 +186,21 @@ impl Keeper {
                 && bytes_of(copy) <= store.quota_bytes() / PARTS
                 && self.copies.is_valid(copy)
         });
+        let room = store.room_in(store.quota_bytes());
         let fits = |all: &[Attestation], percent| {
             let bytes = all.iter().map(bytes_of).sum::<u64>();
             let used = store.used_bytes().ok().flatten();
-            used.is_some_and(|used| used + bytes <= store.quota_bytes() / 100 * percent)
+            used.is_some_and(|used| used + bytes <= room / 100 * percent)
         };
         if all.is_empty() || count(store) && fits(&all, ROOMY_PERCENT) {
             return all;
         }
         all.retain(|copy| now_s().saturating_sub(copy.made_s) < limits::COPY_FRESH.s());
-        let left = store.quota_bytes().checked_sub(all.iter().map(bytes_of).sum());
-        let make_room = || left.is_some_and(|left| store.reduce_to(left).unwrap_or(false));
+        let left = room.checked_sub(all.iter().map(bytes_of).sum());
+        let reduce = || left.is_some_and(|left| store.reduce_to(left).unwrap_or(false));
+        // The session of this node protects the copies of the last hours, until it is asked for their space.
+        let make_room =
+            || reduce() || store.wait_for_space(RELEASE_TIMEOUT).unwrap_or(false) && reduce();
         if all.is_empty() || fits(&all, 100) || make_room() { all } else { Vec::new() }
     }
 }

@@ -5,13 +5,18 @@
 //! [replicator](mesh_protocol::records::copies) does.
 //!
 //! ```text
-//!   a build starts a thunk ─▶ expected ─▶ attested ─▶ ledger ─▶ sender ─▶ other keepers
-//!                 offers of other members ─▶ keeper ─▶ ─┘  └─▶ look-ups of builds
+//!   a build starts a thunk ─▶ expected ─▶ attested ─▶ store ─▶ sender ─▶ other keepers
+//!                 offers of other members ─▶ keeper ─▶ ┘  ├─▶ sweeps ─▶ ┘
+//!                                                         └─▶ look-ups of builds
 //! ```
 
+mod cache_use;
+mod deputies;
 mod keeper;
-mod ledger;
+mod released_ledger;
 mod sender;
+mod sweeps;
+mod withdrawals;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -22,20 +27,26 @@ use mesh_protocol::disclosure::Readers;
 use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::records::copies::is_worth_copying;
 use mesh_protocol::thunk::Reduction;
+use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::copies::{Attestation, CopyId, Greeting, Room, RunMark, Terms};
-use mesh_store::{Store, StoreError};
+use mesh_protocol::wire::summaries::Summary;
+use mesh_store::{Store, StoreError, StoreOptions};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use self::ledger::Ledger;
+pub use self::cache_use::{STATISTICS_BYTES, STATISTICS_FILE};
 pub(crate) use self::sender::serve;
+use self::withdrawals::Withdrawals;
+pub use self::withdrawals::{Users, forget_runs};
 use super::client::RecordsClient;
 use super::own_records::has;
 use super::{Records, RecordsState};
+use crate::in_place::in_place;
 use crate::leasing::peer_of;
 use crate::net::identity::Ed25519;
 use crate::net::membership::now_s;
@@ -43,13 +54,36 @@ use crate::net::served_streams::ServedStreams;
 use crate::net::swarm::SwarmHandle;
 use crate::net::{Network, Service};
 
-/// File in a home with the attestations of the results that its node has built or keeps.
+/// File in a home in which release 0.3.0 kept attestations. A node moves them into the store.
 pub const COPIES_FILE: &str = "copies";
+
+/// Time in which a member has to say which results it has. It bounds the delay of `mesh stop` by a suspended member.
+const CHECK_PATIENCE: Span = Span::from_s(4);
 
 /// Returns true if the store of a home, whose node is not running, may have results that it keeps for other members.
 pub fn has_copies_of_others(home: &Path, own: PeerId) -> bool {
-    let path = home.join(COPIES_FILE);
-    path.exists() && Ledger::open(&path).map_or(true, |ledger| ledger.has_other_builder(own))
+    let in_store = || {
+        let store = Store::open(StoreOptions::new(home.join("store")))?;
+        let (mut next, mut is_found) = (Some(0), false);
+        while let Some(first) = next.filter(|_| !is_found) {
+            next = store.copies().read_page(
+                first,
+                |_| true,
+                |it| is_found |= it.builder.peer() != own,
+            )?;
+        }
+        Ok::<_, StoreError>(is_found)
+    };
+    released_ledger::has_other_builder(&home.join(COPIES_FILE), own) || in_store().unwrap_or(true)
+}
+
+/// Returns the summary of the copies that have not expired. Blocks.
+fn summary_of(store: &Store) -> Summary {
+    let summary = store
+        .copies()
+        .summary()
+        .inspect_err(|error| tracing::warn!(%error, "cannot count the copies"));
+    summary.unwrap_or_default().at(now_s())
 }
 
 /// State of the copies of a node.
@@ -69,7 +103,9 @@ pub(super) struct Copies {
     swarm: SwarmHandle,
     client: RecordsClient,
     served_streams: ServedStreams,
-    ledger: Mutex<Ledger>,
+    withdrawals: Mutex<Withdrawals>,
+    /// False while the store has had no copy.
+    has_any: AtomicBool,
     keeps_all: bool,
     started: Instant,
     is_leaving: AtomicBool,
@@ -77,18 +113,23 @@ pub(super) struct Copies {
     terms: Mutex<BTreeMap<PeerId, Terms>>,
     news: Mutex<News>,
     has_news: Notify,
+    has_arrival: Notify,
     counts: watch::Sender<CopyCounts>,
 }
 
 /// Work for the sender.
 #[derive(Default)]
 struct News {
-    /// Thunks that builds have started, with their readers; `None` if the result has come from another member.
-    expected: BTreeMap<ThunkName, Option<Arc<Readers>>>,
+    /// Thunks that builds have started, with their readers.
+    expected: BTreeMap<ThunkName, Readers>,
     /// Thunks of other members whose outputs are only here, with those members.
     parting: VecDeque<(ThunkName, PeerId)>,
-    /// New entries of the ledger.
+    /// New copies in the store.
     held: Vec<(CopyId, u64, Readers)>,
+    /// True if there were more of them than the replicator takes.
+    has_overflowed: bool,
+    /// True if somebody waits for a handover that has not begun.
+    wants_hand_over: bool,
     /// Members that have connected.
     newcomers: BTreeSet<PeerId>,
     have_members_changed: bool,
@@ -101,16 +142,20 @@ impl Copies {
         self.has_news.notify_one();
     }
 
-    fn greeting(&self) -> Greeting {
+    fn room(&self) -> Room {
         let stays = !self.swarm.is_ephemeral() && !self.is_leaving.load(Ordering::Relaxed);
         // A member that runs no work of others has no business with their outputs.
-        let room = match stays && self.swarm.has_roles(self.swarm.own(), Roles::WORKER) {
+        match stays && self.swarm.has_roles(self.swarm.own(), Roles::WORKER) {
             false => Room::None,
             true if self.keeps_all => Room::All,
             true => Room::Share,
-        };
+        }
+    }
+
+    fn greeting(&self) -> Greeting {
+        let room = self.room();
         let steadiness = crate::steadiness::since(self.started);
-        Greeting { terms: Terms { room, steadiness }, withdrawn: self.ledger.lock().withdrawn() }
+        Greeting { terms: Terms { room, steadiness }, withdrawn: self.withdrawals.lock().all() }
     }
 
     /// Applies the greeting of a member. Blocks.
@@ -126,22 +171,26 @@ impl Copies {
         }
     }
 
-    /// Removes the results of these runs from the memo and the ledger, and passes new withdrawals on. Blocks.
+    /// Removes the results of these runs from the memo, and passes new withdrawals on. Blocks.
     fn withdraw(&self, store: &Store, mut runs: Vec<(RunMark, u64)>) -> Result<(), StoreError> {
-        runs.retain(|(run, at_s)| self.ledger.lock().is_news(*run, *at_s));
+        runs.retain(|(run, at_s)| self.withdrawals.lock().is_news(*run, *at_s));
         if runs.is_empty() {
             return Ok(());
         }
         forget_runs(store, &runs.iter().map(|(run, _)| *run).collect())?;
         // Last, so that the next greeting repeats what has failed.
-        runs.into_iter().try_for_each(|(run, at_s)| self.ledger.lock().withdraw(run, at_s))?;
+        for (run, at_s) in runs {
+            store.copies().add_withdrawal(run, at_s)?;
+            let displaced = self.withdrawals.lock().add(run, at_s);
+            displaced.map_or(Ok(()), |it| store.copies().remove_withdrawal(it))?;
+        }
         self.tell(|news| news.has_withdrawals = true);
         Ok(())
     }
 
     /// Returns false if a result was withdrawn, or if a revoked member has run it.
     pub(super) fn is_standing(&self, reduction: &Reduction) -> bool {
-        !self.ledger.lock().is_withdrawn(reduction)
+        !self.withdrawals.lock().has(reduction)
             && peer_of(&reduction.executor).is_none_or(|peer| !self.swarm.is_excluded(peer))
     }
 
@@ -151,12 +200,18 @@ impl Copies {
     }
 
     fn counts(&self, copy: &Attestation) -> bool {
-        self.is_standing(&copy.reduction) && !self.swarm.excludes(&copy.builder)
+        copy.expires_s() > now_s()
+            && self.is_standing(&copy.reduction)
+            && !self.swarm.excludes(&copy.builder)
     }
 
     /// Returns the attestations of a thunk whose outputs are here, and removes the others. Blocks.
     pub(super) fn find(&self, store: &Store, thunk: ThunkName) -> Vec<Attestation> {
-        let mut all = self.ledger.lock().get(thunk);
+        let all = store
+            .copies()
+            .of(thunk)
+            .inspect_err(|error| tracing::warn!(%error, "cannot read a copy"));
+        let mut all = all.unwrap_or_default();
         let is_here = |it: &Attestation| it.reduction.values().all(|it| has(store, it.digest()));
         // The project may have got a restriction since this node built the result.
         let is_free = |it: &Attestation| {
@@ -164,20 +219,39 @@ impl Copies {
                 || store.readers_of(&it.reduction).is_some_and(|now| it.readers.are_among(&now))
         };
         for void in all.extract_if(.., |it| !is_here(it) || !self.counts(it) || !is_free(it)) {
-            self.ledger.lock().remove(void.id());
+            // After a failure, the next look-up finds it void again.
+            let _ = store.copies().remove(void.id());
         }
         all
     }
 
     /// Adds a result whose outputs are here. Blocks.
-    fn hold(&self, copy: &Attestation) -> bool {
-        let added = self.ledger.lock().put(copy);
-        let added = added.inspect_err(|error| tracing::warn!(%error, "cannot save a copy"));
-        let is_added = added.unwrap_or(false);
-        if is_added {
-            self.tell(|news| news.held.push((copy.id(), copy.bytes, copy.readers.clone())));
+    fn hold(&self, store: &Store, copy: &Attestation) {
+        if let Err(error) = store.copies().insert(copy) {
+            return tracing::warn!(%error, "cannot save a copy");
         }
-        is_added
+        self.has_any.store(true, Ordering::Relaxed);
+        self.tell(|news| match news.held.len() < limits::COPIES_KEPT / 2 {
+            true => news.held.push((copy.id(), copy.bytes, copy.readers.clone())),
+            false => news.has_overflowed = true,
+        });
+    }
+
+    /// Keeps the attestation of a result that a build has fetched, if this node may. Blocks.
+    pub(super) fn keep_fetched(&self, store: &Store, copy: &Attestation) {
+        if self.room() != Room::None
+            && copy.readers.admits(self.swarm.own(), &self.swarm.name())
+            && !self.has(store, copy.id())
+        {
+            self.hold(store, copy);
+        }
+    }
+
+    /// Returns true if this node has a result, or a later one of the same builder. Blocks.
+    fn has(&self, store: &Store, id: CopyId) -> bool {
+        self.find(store, id.thunk)
+            .iter()
+            .any(|it| it.builder.peer() == id.builder && it.made_s >= id.made_s)
     }
 
     pub(super) fn swarm(&self) -> &SwarmHandle {
@@ -189,6 +263,7 @@ impl Copies {
     }
 
     pub(super) fn on_connected(&self, peer: PeerId) {
+        self.has_arrival.notify_one();
         self.tell(|news| {
             news.newcomers.insert(peer);
             news.have_members_changed = true;
@@ -203,57 +278,34 @@ impl Copies {
             news.have_members_changed = true;
         });
     }
-
-    /// Notes that the result of a thunk is that of another member, which this node must not attest.
-    pub(super) fn on_adopted(&self, thunk: ThunkName) {
-        self.expect(thunk, |expected| drop(expected.insert(thunk, None)));
-    }
-
-    fn expect(
-        &self,
-        thunk: ThunkName,
-        change: impl FnOnce(&mut BTreeMap<ThunkName, Option<Arc<Readers>>>),
-    ) {
-        let expected = &mut self.news.lock().expected;
-        if expected.is_empty() {
-            self.has_news.notify_one();
-        }
-        if expected.len() < limits::COPIES_KEPT || expected.contains_key(&thunk) {
-            change(expected);
-        }
-    }
-}
-
-/// Revokes the results of these runs in a memo, under all their names.
-pub fn forget_runs(store: &Store, runs: &BTreeSet<RunMark>) -> Result<(), StoreError> {
-    let mut thunks = Vec::new();
-    store.for_each_reduction(&mut |it| {
-        thunks.extend(RunMark::of(&it).filter(|run| runs.contains(run)).map(|_| it.thunk));
-    })?;
-    thunks.into_iter().try_for_each(|thunk| store.forget(thunk))
 }
 
 impl RecordsState {
-    /// Attests the result that the memo has for a thunk. Returns false if it has none yet. Blocks.
-    fn attest(&self, copies: &Copies, thunk: ThunkName, readers: Readers) -> bool {
+    /// Attests the result that the memo has for a thunk, unless another member has built it. Returns false if there is
+    /// none yet. Blocks.
+    fn attest(&self, copies: &Copies, thunk: ThunkName, readers: Readers, is_owed: bool) -> bool {
         let Some(reduction) = self.own_reduction(thunk) else { return false };
-        let Some(builder) = copies.swarm.certificate() else { return true };
+        let is_own = self.store.copies().builder_of(&reduction).is_ok_and(|it| it.is_none());
+        let Some(builder) = copies.swarm.certificate().filter(|_| is_own) else { return true };
         let roots = reduction.values().map(|it| it.digest()).collect();
         let bytes = self.store.reachable_bytes(roots).unwrap_or(0);
-        let earlier = copies.ledger.lock().get(thunk).into_iter();
+        if !is_owed && !is_worth_copying(reduction.usage, bytes) {
+            return true;
+        }
+        let earlier = self.store.copies().of(thunk).into_iter().flatten();
         let earlier = earlier.filter(|it| it.builder.peer() == self.own).map(|it| it.made_s + 1);
         let (made_s, signature) = (earlier.fold(now_s(), u64::max), [[0; 32]; 2]);
         let mut copy = Attestation { builder, reduction, readers, bytes, made_s, signature };
         if let Ok(signed) = copy.signed_bytes() {
             copy.signature = self.signer.sign(&signed);
-            copies.hold(&copy);
+            copies.hold(&self.store, &copy);
         }
         true
     }
 }
 
 impl Records {
-    /// Opens the ledger in a home. From now on, the node keeps and finds copies, and [`serve`] sends them.
+    /// From now on, the node of this home keeps and finds copies, and [`serve`] sends them.
     pub(crate) fn keep_copies(
         &self,
         home: &Path,
@@ -261,7 +313,13 @@ impl Records {
         network: Arc<dyn Network>,
         keeps_all: bool,
     ) -> Result<(), StoreError> {
-        let ledger = Ledger::open(&home.join(COPIES_FILE))?;
+        let store = &self.shared.store;
+        released_ledger::migrate(&home.join(COPIES_FILE), store)?;
+        // A later job in the same home has another identity.
+        if !swarm.is_ephemeral() {
+            store.copies().begin_membership()?;
+        }
+        let withdrawals = Mutex::new(Withdrawals::of(store)?);
         self.shared.copies.get_or_init(|| {
             Arc::new(Copies {
                 swarm,
@@ -270,13 +328,15 @@ impl Records {
                     limits::RECORDS_SERVED_PER_PEER,
                     limits::RECORDS_SERVED,
                 ),
-                ledger: Mutex::new(ledger),
+                withdrawals,
+                has_any: summary_of(store).days().next().is_some().into(),
                 keeps_all,
                 started: Instant::now(),
                 is_leaving: AtomicBool::new(false),
                 terms: Mutex::default(),
                 news: Mutex::default(),
                 has_news: Notify::new(),
+                has_arrival: Notify::new(),
                 counts: watch::Sender::default(),
             })
         });
@@ -286,20 +346,13 @@ impl Records {
     /// Notes that a build of this machine starts a thunk, whose result these members may get.
     pub(crate) fn expect(&self, thunk: ThunkName, readers: Readers) {
         if let Some(copies) = self.shared.copies.get() {
-            let readers = || Some(Arc::new(readers));
-            copies.expect(thunk, |all| _ = all.entry(thunk).or_insert_with(readers));
-        }
-    }
-
-    /// Notes whether a build will record the result of another member as that of this thunk, which is then not attested.
-    pub(crate) fn expect_foreign(&self, thunk: ThunkName, is_foreign: bool) {
-        let Some(copies) = self.shared.copies.get() else { return };
-        if is_foreign {
-            return copies.on_adopted(thunk);
-        }
-        let expected = &mut copies.news.lock().expected;
-        if matches!(expected.get(&thunk), Some(None)) {
-            expected.remove(&thunk);
+            let expected = &mut copies.news.lock().expected;
+            if expected.is_empty() {
+                copies.has_news.notify_one();
+            }
+            if expected.len() < limits::COPIES_KEPT {
+                expected.entry(thunk).or_insert(readers);
+            }
         }
     }
 
@@ -320,16 +373,16 @@ impl Records {
 
     /// Returns true if a look-up may find something although no member is connected.
     pub(crate) fn has_copies(&self) -> bool {
-        self.shared.copies.get().is_some_and(|copies| copies.ledger.lock().len() > 0)
+        self.shared.copies.get().is_some_and(|copies| copies.has_any.load(Ordering::Relaxed))
     }
 
     /// Returns the state of the copies.
     pub(crate) fn copy_counts(&self) -> CopyCounts {
         let Some(copies) = self.shared.copies.get() else { return CopyCounts::default() };
-        let kept = copies.ledger.lock().steps();
+        let kept = in_place(|| summary_of(&self.shared.store)).steps() as usize;
         let news = copies.news.lock();
         let counts = *copies.counts.borrow();
-        let new = news.expected.values().flatten().count() + news.held.len();
+        let new = news.expected.len() + news.held.len();
         CopyCounts { kept, waiting: counts.waiting + new, ..counts }
     }
 
@@ -339,8 +392,10 @@ impl Records {
         copies.is_leaving.store(true, Ordering::Relaxed);
         let mut counts = copies.counts.subscribe();
         // Results may have arrived since an earlier call.
-        copies.counts.send_modify(|it| it.alone = None);
-        copies.has_news.notify_one();
+        copies.tell(|news| {
+            news.wants_hand_over = true;
+            copies.counts.send_modify(|it| it.alone = None);
+        });
         // The sender cannot close the channel, which this handle keeps open.
         let _ = counts.wait_for(|it| it.alone.is_some()).await;
     }

@@ -17,8 +17,11 @@ use mesh_protocol::wire::copies::{Attestation, CopyId, CopyRequest, CopyResponse
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::Instant;
 
-use super::{Copies, CopyCounts};
+use super::sweeps::Sweeps;
+use super::withdrawals::follow_revocations;
+use super::{CHECK_PATIENCE, Copies, CopyCounts};
 use crate::deadline::sleep_until;
+use crate::in_place::in_place;
 use crate::leasing::Leasing;
 use crate::net::swarm::MemberInfo;
 use crate::records::{Records, RecordsState, Request};
@@ -29,16 +32,18 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Interval at which it looks whether members that seem far have had a shorter round trip.
 const MEASURE_EVERY: Duration = Duration::from_secs(2);
 
-/// Time in which a member has to say which results it has. It bounds the delay of `mesh stop` by a suspended member.
-const CHECK_PATIENCE: Span = Span::from_s(4);
-
 /// Time in which a member has to fetch a batch, and the rate that it has to reach beyond that, in bytes per second.
 const OFFER_PATIENCE: (Span, u64) = (Span::from_s(30), 50_000);
 
 /// Runs until it is dropped.
 pub(crate) async fn serve(records: Records, leasing: Leasing) {
     let Some(copies) = records.shared.copies.get().cloned() else { return };
+    let store = records.shared.store.clone();
+    let revocations = follow_revocations(store.clone(), copies.swarm.clone());
+    let admin = Arc::clone(&copies);
     let mut sender = Sender {
+        sweeps: Sweeps::new(store, Arc::clone(&copies)),
+        hand_over: HandOver::None,
         machine: Replicator::new(records.shared.own, Time::ZERO),
         records,
         copies,
@@ -50,18 +55,32 @@ pub(crate) async fn serve(records: Records, leasing: Leasing) {
         are_members_stale: true,
         round_trips: BTreeMap::new(),
         measured: Instant::now(),
-        is_leaving: false,
     };
     sender.records.shared.tell_lookups(Request::Keepers(Vec::new()));
-    sender.restore().await;
-    loop {
-        let wake = sender.step().await;
-        tokio::select! {
-            () = sender.copies.has_news.notified() => {}
-            Some(Ok(sent)) = sender.sends.join_next() => sender.on_sent(sent),
-            () = sleep_until(wake) => {}
+    let sending = async {
+        sender.attest(false).await;
+        loop {
+            let wake = sender.step().await;
+            tokio::select! {
+                () = sender.copies.has_news.notified() => {}
+                Some(Ok(sent)) = sender.sends.join_next() => sender.on_sent(sent),
+                () = sleep_until(wake) => {}
+            }
         }
-    }
+    };
+    tokio::join!(revocations, admin.keep_deputies_informed(), sending);
+}
+
+/// Progress of the last handover.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum HandOver {
+    None,
+    /// The new results travel.
+    Sending,
+    /// A sweep checks the others.
+    Sweeping,
+    /// No other member has taken this number of results.
+    Over(usize),
 }
 
 struct Sender {
@@ -69,6 +88,7 @@ struct Sender {
     copies: Arc<Copies>,
     leasing: Leasing,
     machine: Replicator,
+    sweeps: Sweeps,
     start: Instant,
     sends: JoinSet<Sent>,
     /// The different readers of all results.
@@ -80,7 +100,7 @@ struct Sender {
     round_trips: BTreeMap<PeerId, Span>,
     /// Last time at which they were updated.
     measured: Instant,
-    is_leaving: bool,
+    hand_over: HandOver,
 }
 
 /// Result of sending a batch.
@@ -100,20 +120,9 @@ impl Sender {
         self.machine.handle(self.now(), input);
     }
 
-    /// Queues the results of earlier runs of the node.
-    async fn restore(&self) {
-        let copies = Arc::clone(&self.copies);
-        let _ = spawn_blocking(move || {
-            let keys = copies.ledger.lock().keys();
-            for copy in keys.into_iter().flat_map(|key| copies.ledger.lock().read(key)) {
-                copies.news.lock().held.push((copy.id(), copy.bytes, copy.readers));
-            }
-        })
-        .await;
-    }
-
     /// Applies all news, starts the sends that are due, and returns the time of the next step.
     async fn step(&mut self) -> Option<Instant> {
+        let begins_hand_over = std::mem::take(&mut self.copies.news.lock().wants_hand_over);
         let is_leaving = self.copies.is_leaving.load(Ordering::Relaxed);
         let expects = !self.copies.news.lock().expected.is_empty();
         let has_work = expects || !self.machine.is_settled();
@@ -122,13 +131,14 @@ impl Sender {
         if !expects {
             self.attested = Instant::now();
         }
-        if is_leaving || expects && (!is_busy || is_overdue) {
+        if begins_hand_over || expects && (!is_busy || is_overdue) {
             self.attest(is_leaving).await;
         }
         self.take_held();
         self.meet_members().await;
         self.apply(Input::Busy(is_busy));
-        if is_leaving && !std::mem::replace(&mut self.is_leaving, true) {
+        if begins_hand_over {
+            self.hand_over = HandOver::Sending;
             self.apply(Input::Leave);
         }
         // The first look at a busy node comes in the next step.
@@ -140,23 +150,65 @@ impl Sender {
                 self.sends.spawn(send(shared, Arc::clone(&self.copies), effect));
             }
         }
-        let is_settled = self.machine.is_settled();
-        let alone = (is_leaving && is_settled).then(|| self.machine.alone());
-        self.copies.counts.send_replace(CopyCounts {
-            kept: 0,
-            waiting: self.machine.waiting(),
-            alone,
-        });
-        let is_watching = !is_settled || !self.copies.news.lock().expected.is_empty();
+        let goes_on = self.repair().await;
+        let news = self.copies.news.lock();
+        let alone = match self.hand_over {
+            HandOver::Over(alone) if !news.wants_hand_over => Some(alone),
+            _ => None,
+        };
+        let waiting = self.machine.waiting() + self.sweeps.waiting();
+        self.copies.counts.send_replace(CopyCounts { kept: 0, waiting, alone });
+        let is_watching = !self.machine.is_settled() || !news.expected.is_empty();
         let look = (is_watching && !is_leaving).then(|| Instant::now() + LOOK_EVERY);
-        let due = self
-            .machine
-            .next_deadline()
-            .and_then(|at| self.start.checked_add((at - Time::ZERO).into()));
-        look.into_iter().chain(due).min()
+        let compare = self.sweeps.machine.next_deadline().filter(|_| !is_leaving);
+        let due = [self.machine.next_deadline(), compare].into_iter().flatten();
+        let due = due.filter_map(|at| self.start.checked_add((at - Time::ZERO).into()));
+        due.chain(look).chain(goes_on.then(Instant::now)).min()
     }
 
-    /// Attests the expected results that exist. The others stay expected while a build runs.
+    /// Takes the next step of a sweep, or begins one that is due. Returns true if another step can follow at once.
+    async fn repair(&mut self) -> bool {
+        self.sweeps.on_alone(self.machine.release());
+        let (now, is_settled) = (self.now(), self.machine.is_settled());
+        let is_due = || {
+            self.sweeps.machine.next_deadline().is_some_and(|at| at <= now)
+                || is_settled && std::mem::take(&mut self.copies.news.lock().has_overflowed)
+        };
+        match self.hand_over {
+            HandOver::Sending if !is_settled => return false,
+            HandOver::Sending if self.sweeps.machine.keepers().next().is_none() => {
+                let store = &self.records.shared.store;
+                self.hand_over =
+                    HandOver::Over(in_place(|| super::summary_of(store)).steps() as usize);
+                return false;
+            }
+            HandOver::Sending => {
+                self.hand_over = HandOver::Sweeping;
+                self.sweeps.begin(now, true).await;
+            }
+            HandOver::Over(_) => return false,
+            _ if self.sweeps.has_pages() && self.machine.has_room() => {
+                self.sweeps.feed(now, &mut self.machine).await;
+            }
+            _ if self.sweeps.is_running() && !is_settled => return false,
+            _ if self.sweeps.is_running() => {
+                let is_leaving = self.hand_over == HandOver::Sweeping;
+                let Some(alone) = self.sweeps.finish(is_leaving).await else { return false };
+                if is_leaving {
+                    self.hand_over = HandOver::Over(alone);
+                }
+            }
+            HandOver::None if is_due() => {
+                self.attest(false).await;
+                self.sweeps.begin(now, false).await;
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Attests the expected results that exist, and those of builds without a node. The others stay expected while a
+    /// build runs.
     async fn attest(&mut self, is_leaving: bool) {
         self.attested = Instant::now();
         // In this order, because a build may begin at any time.
@@ -166,18 +218,24 @@ impl Sender {
         let _ = spawn_blocking(move || {
             let may_attest = copies.swarm.has_roles(shared.own, Roles::WORKER);
             for thunk in names {
-                let readers = copies.news.lock().expected.get(&thunk).cloned().flatten();
+                let readers = copies.news.lock().expected.get(&thunk).cloned();
                 let readers = readers.filter(|_| may_attest);
-                let is_done =
-                    readers.is_some_and(|it| shared.attest(&copies, thunk, (*it).clone()));
+                let is_done = readers.is_some_and(|it| shared.attest(&copies, thunk, it, false));
                 if is_done || !may_follow {
                     copies.news.lock().expected.remove(&thunk);
                 }
             }
+            let attest = |thunk, readers| _ = shared.attest(&copies, thunk, readers, false);
+            if may_attest
+                && !copies.swarm.is_ephemeral()
+                && let Err(error) = shared.store.copies().take_unattested(attest)
+            {
+                tracing::warn!(%error, "cannot attest the results of builds without a node");
+            }
             if is_leaving && may_attest {
                 let parting = std::mem::take(&mut copies.news.lock().parting);
                 for (thunk, requester) in parting {
-                    shared.attest(&copies, thunk, Readers::only(requester));
+                    shared.attest(&copies, thunk, Readers::only(requester), true);
                 }
             }
         })
@@ -187,6 +245,10 @@ impl Sender {
     fn take_held(&mut self) {
         let held = {
             let mut news = self.copies.news.lock();
+            // The replicator would drop them.
+            if news.held.len() + self.machine.waiting() > limits::COPIES_KEPT {
+                (news.held, news.has_overflowed) = (Vec::new(), true);
+            }
             // They must count as waiting while this step greets members.
             self.copies.counts.send_modify(|it| it.waiting += news.held.len());
             std::mem::take(&mut news.held)
@@ -213,7 +275,7 @@ impl Sender {
         let has_far = self.round_trips.values().any(|time| *time >= limits::FAR_ROUND_TRIP);
         let may_be_near = has_far && self.measured.elapsed() >= MEASURE_EVERY;
         self.are_members_stale |= has_changed || may_be_near && !self.machine.is_settled();
-        let places = self.are_members_stale && !self.machine.is_empty();
+        let places = self.are_members_stale && self.copies.has_any.load(Ordering::Relaxed);
         if !places && !has_changed && !has_withdrawals {
             return;
         }
@@ -234,6 +296,14 @@ impl Sender {
                 self.are_members_stale = false;
                 self.note_round_trips(&members);
                 let present = self.candidates(members, own);
+                let (swarm, now) = (&self.copies.swarm, self.now());
+                let others = present.iter().filter(|it| it.peer != swarm.own());
+                let may_return = |peer| swarm.roles(peer).is_some();
+                self.sweeps.machine.on_members(
+                    now,
+                    others.map(|it| (it.peer, it.terms)),
+                    may_return,
+                );
                 self.apply(Input::Members(present));
             }
         }

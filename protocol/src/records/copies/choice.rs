@@ -4,13 +4,22 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::{Entry, Member};
+use crate::disclosure::Readers;
 use crate::limits;
 use crate::name::ThunkName;
 use crate::peer::PeerId;
 use crate::records::{Position, Target};
-use crate::time::Time;
+use crate::thunk::Usage;
+use crate::time::{Span, Time};
 use crate::wire::copies::Room;
 use crate::wire::records::RecordKey;
+
+/// Returns false for a large result that is cheaper to make again than to move and keep. Its builder still serves it.
+pub fn is_worth_copying(usage: Usage, bytes: u64) -> bool {
+    let earned = usage.cpu_time.us().saturating_mul(limits::COPY_BYTES_PER_CPU_S / 1_000_000);
+    // Without a run, the cost is unknown.
+    usage.wall_time == Span::ZERO || bytes <= limits::COPY_SMALL_BYTES.max(earned)
+}
 
 /// Returns the members closest to a name, among which its keepers are, the closest first.
 pub fn window(thunk: ThunkName, members: impl IntoIterator<Item = PeerId>) -> Vec<PeerId> {
@@ -60,12 +69,16 @@ pub(super) struct Choice {
 }
 
 /// Returns the readers of a result, and the number of those at the beginning that are its window.
-fn readers<'m>(members: &'m BTreeMap<PeerId, Member>, entry: &Entry) -> (Vec<&'m Member>, usize) {
-    let is_reader = |it: &&Member| entry.readers.admits(it.candidate.peer, &it.candidate.name);
+pub(super) fn readers<'m>(
+    members: &'m BTreeMap<PeerId, Member>,
+    place: u64,
+    readers: &Readers,
+) -> (Vec<&'m Member>, usize) {
+    let is_reader = |it: &&Member| readers.admits(it.candidate.peer, &it.candidate.name);
     let mut all = Vec::from_iter(members.values().filter(is_reader));
     let count = all.len().min(limits::COPY_WINDOW);
     if all.len() > count {
-        all.select_nth_unstable_by_key(count, |it| it.place ^ entry.place);
+        all.select_nth_unstable_by_key(count, |it| it.place ^ place);
     }
     (all, count)
 }
@@ -79,7 +92,7 @@ impl Choice {
         copies: usize,
         now: Time,
     ) -> Self {
-        let (all, count) = readers(members, entry);
+        let (all, count) = readers(members, entry.place, &entry.readers);
         let (window, beyond) = all.split_at(count);
         let is_own = |it: &Member| it.candidate.peer == own;
         let has = |it: &Member| it.keeps(entry) || is_own(it) && it.may_take(entry);
@@ -131,7 +144,7 @@ impl Choice {
         members: &BTreeMap<PeerId, Member>,
         entry: &Entry,
     ) -> Self {
-        let (all, count) = readers(members, entry);
+        let (all, count) = readers(members, entry.place, &entry.readers);
         let is_elsewhere = all.iter().any(|it| it.keeps(entry));
         let open = all.iter().enumerate();
         let open = open.filter(|(_, it)| it.candidate.peer != own && it.can_take(entry));

@@ -14,16 +14,19 @@
 //! ```
 
 mod choice;
+mod repair;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-pub use self::choice::window;
 use self::choice::{Choice, place_of, place_of_peer};
+pub use self::choice::{is_worth_copying, window};
+pub use self::repair::{Checked, Repair};
 use crate::disclosure::Readers;
 use crate::limits;
+use crate::name::ThunkName;
 use crate::peer::PeerId;
 use crate::time::Time;
 use crate::wire::copies::{CopyId, Room, Terms};
@@ -190,6 +193,47 @@ impl Replicator {
         self.entries.values().filter(is_alone).count()
     }
 
+    /// Returns the other members that may keep a result, and that a sweep therefore asks.
+    pub fn possible_keepers(&self, thunk: ThunkName, readers: &Readers) -> Vec<PeerId> {
+        let (all, count) = choice::readers(&self.members, place_of(thunk), readers);
+        let keepers = all.iter().map(|it| &it.candidate).enumerate();
+        let keepers = keepers.filter(|(at, it)| match it.terms.room {
+            Room::None => false,
+            Room::Share => *at < count,
+            Room::All => true,
+        });
+        keepers.map(|(_, it)| it.peer).filter(|peer| *peer != self.own).collect()
+    }
+
+    /// Like [`Input::Hold`], for a stored result. No further ones are waited for.
+    pub fn hold_stored(&mut self, now: Time, id: CopyId, bytes: u64, readers: Arc<Readers>) {
+        self.handle(now, Input::Hold(id, bytes, readers));
+        self.start_at = self.start_at.min(now);
+    }
+
+    /// Notes that a member has a result that this node holds.
+    pub fn on_kept(&mut self, id: CopyId, keeper: PeerId) {
+        if let Some((entry, member)) = self.entries.get_mut(&id).zip(self.members.get(&keeper)) {
+            entry.answers.retain(|(stay, _)| *stay != member.stay);
+            entry.answers.push((member.stay, true));
+        }
+    }
+
+    /// Returns true if further results would not have to queue.
+    pub fn has_room(&self) -> bool {
+        self.due.is_empty() && !self.is_in_round() && self.postponed.len() < limits::COPIES_KEPT / 2
+    }
+
+    /// Forgets the results that wait for nothing, between two rounds. Returns those that no other member has.
+    pub fn release(&mut self) -> Vec<CopyId> {
+        if !self.due.is_empty() || self.is_in_round() {
+            return Vec::new();
+        }
+        let placed = self.entries.extract_if(.., |id, _| !self.postponed.contains(id));
+        let alone = placed.filter(|(_, entry)| !self.members.values().any(|it| it.keeps(entry)));
+        alone.map(|(id, _)| id).collect()
+    }
+
     /// Applies one input. [`Self::handle_timeout`] starts the sends, so that a burst of inputs is planned once.
     pub fn handle(&mut self, now: Time, input: Input) {
         match input {
@@ -317,6 +361,8 @@ impl Replicator {
         for member in self.members.values_mut() {
             member.rest = member.rest.filter(|(_, is_busy)| !is_busy);
         }
+        // A keeper may have removed its copy since it has answered.
+        self.entries.values_mut().for_each(|entry| entry.answers.clear());
         self.postponed.clear();
         self.outboxes.clear();
         self.due.extend(self.entries.keys());

@@ -3,7 +3,6 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::name::ThunkName;
 use crate::random::Random;
 use crate::sched::failover::Steadiness;
 use crate::time::Span;
@@ -201,6 +200,37 @@ fn a_node_that_leaves_sends_one_copy_at_once_and_passes_over_silent_members() {
     let leaving = world.node(0);
     assert!(leaving.machine.is_settled());
     assert_eq!((leaving.uploads, leaving.machine.alone(), world.node(3).has.len()), (500, 0, 500));
+}
+
+#[test]
+fn a_large_result_is_copied_only_if_it_took_long() {
+    let is_copied = |ms, megabytes: u64| {
+        let time = Span::from_ms(ms);
+        let usage = crate::thunk::Usage { wall_time: time, cpu_time: time, memory_peak_bytes: 0 };
+        is_worth_copying(usage, megabytes * 1_000_000)
+    };
+    assert!(is_copied(1, 2) && is_copied(5000, 100) && !is_copied(100, 20));
+}
+
+#[test]
+fn a_sweep_adds_no_copy_to_three_that_exist() {
+    let mut world = World::of(12);
+    world.build(0, 200);
+    world.run(MINUTE);
+    let before = world.copies();
+    world.nodes.values_mut().for_each(|node| assert_eq!(node.machine.release(), []));
+    assert!(world.nodes.values().all(|node| node.machine.is_empty()));
+    world.build(0, 200);
+    for id in (0..200).map(id) {
+        let asked = world.node(0).machine.possible_keepers(id.thunk, &Readers::default());
+        for keeper in asked {
+            if world.nodes[&keeper].has.contains(&id) {
+                world.node(0).machine.on_kept(id, keeper);
+            }
+        }
+    }
+    world.run(MINUTE);
+    assert_eq!(world.copies(), before);
 }
 
 proptest! {

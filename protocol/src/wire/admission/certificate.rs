@@ -113,9 +113,14 @@ pub struct UnknownRole;
 pub struct Cohort(pub u32);
 
 impl Cohort {
+    /// Returns the members that have joined with a ticket.
+    pub fn of_ticket(ticket: TicketId) -> Self {
+        Self(u32::from_be_bytes(std::array::from_fn(|at| ticket.0[at])))
+    }
+
     /// Returns the name of a volunteer that has this ticket, and requests that name.
     pub fn name(ticket: TicketId, requested: &str) -> String {
-        let suffix = format!("@{:08x}", u32::from_be_bytes(std::array::from_fn(|at| ticket.0[at])));
+        let suffix = format!("@{:08x}", Self::of_ticket(ticket).0);
         let mut name = clean_name(requested.split('@').next().unwrap_or_default());
         while name.len() + suffix.len() > limits::MEMBER_NAME_BYTES {
             name.pop();
@@ -129,6 +134,17 @@ impl Cohort {
             end.len() == limits::ID_DIGITS_MIN && end.bytes().all(|it| it.is_ascii_hexdigit())
         };
         clean_name(name).rsplit_once('@').is_some_and(|(_, end)| end.is_empty() || is_ticket(end))
+    }
+
+    /// Returns the ticket in the name of a member.
+    pub fn in_name(name: &str) -> Option<Self> {
+        let (_, end) = name.rsplit_once('@').filter(|_| Self::is_requested(name))?;
+        u32::from_str_radix(end, 16).ok().map(Self)
+    }
+
+    /// Returns the id whose revocation is that of the ticket. Nobody has its key.
+    pub fn as_peer(self) -> PeerId {
+        PeerId(blake3::derive_key("mesh 1 revoked ticket", &self.0.to_be_bytes()))
     }
 
     /// Returns true if the name of a member has the ticket whose id begins with this text.

@@ -21,6 +21,7 @@
 
 mod certificate;
 mod conviction;
+mod deputies;
 mod handshake;
 #[cfg(test)]
 mod tests;
@@ -36,6 +37,8 @@ pub use certificate::{
     UnknownRole, Verifier, clean_name,
 };
 pub use conviction::Conviction;
+pub(crate) use deputies::SharedTicket;
+pub use deputies::{SharedTickets, UsesLeft};
 pub use handshake::{Admission, AdmissionContext, Credentials, Input, Output, PeerRegistry};
 pub(crate) use ticket::is_address;
 pub use ticket::{Secret, Ticket, TicketError, TicketId};

@@ -178,6 +178,11 @@ impl Ticket {
         found.ok_or(problem.unwrap_or(otherwise))
     }
 
+    /// Returns true if the ticket keeps the rules, and is not too long.
+    pub(super) fn fits(&self) -> bool {
+        self.keeps_rules() && codec::encode(TICKET_FORMAT, self).is_ok()
+    }
+
     /// Returns true if the ticket can be written and parsed again.
     pub fn keeps_rules(&self) -> bool {
         self.addresses.len() <= limits::ADDRESSES && self.addresses.iter().all(|a| is_address(a))

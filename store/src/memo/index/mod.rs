@@ -1,174 +1,273 @@
-//! The index: fast access to data that can be rebuilt from the log and the file system.
+//! The index: where the log has the current record of each key.
 //!
-//! An [`Index`] stores small values with small keys in a few tables. Its contract, which the tests
-//! below check for every implementation:
-//! - Every later call, from any thread, sees applied changes. Only a [`RecentIndex`] loses some.
-//! - Nothing is guaranteed after a failed call, a killed process or a power failure. The store
-//!   drops the index then.
+//! It has two layers. Changes collect in memory, and move into the [buckets](bucket) of a database when there are
+//! enough of them. A command that records little therefore writes nothing here, and the next one reads those records
+//! from the log. An index without files has only the first layer.
 //!
-//! Non-goals: sharing an index between processes, transactions across calls, large values.
+//! Nothing is guaranteed after a failed call, a killed process or a power failure: the index is then built anew.
 
-mod memory;
-mod recent;
+mod bucket;
+mod files;
 mod sled;
 
-use std::fmt::Debug;
+use std::collections::BTreeMap;
 
+use mesh_protocol::codec::Message as _;
+use mesh_protocol::wire::summaries::Summary;
 use thiserror::Error;
 
-pub(crate) use self::memory::MemoryIndex;
-pub(crate) use self::recent::RecentIndex;
-pub(crate) use self::sled::SledIndex;
+use self::bucket::Name;
+pub(super) use self::bucket::entries;
+pub(super) use self::files::IndexFiles;
+use self::sled::Database;
+use super::log::Position;
+use super::tables::{Change, CopyHead, Table, split_value};
+use crate::store::error::StoreError;
+use crate::store::notice::Notices;
 
-/// Tables of the index.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Table {
-    /// Position up to which the log has been read.
-    Meta,
-    /// Position of a thunk's reduction in the log.
-    Reductions,
-    /// Note of a pinned object.
-    Pins,
-}
+/// Key of the position in the log that the database reflects, and of its summary.
+const STATE: &[u8] = b"\0";
 
-impl Table {
-    /// Returns the first byte of this table's keys where all tables share one map.
-    pub(crate) fn prefix(self) -> u8 {
-        match self {
-            Self::Meta => b'm',
-            Self::Reductions => b'r',
-            Self::Pins => b'p',
-        }
-    }
+/// Size of the changes at which they move to the database, in bytes: about a thousand records.
+const CHANGES_BYTES: usize = 32 * 1024;
 
-    fn key(self, key: &[u8]) -> Vec<u8> {
-        [&[self.prefix()], key].concat()
-    }
-}
+/// The same while many records are read. Each move may write every bucket.
+const BULK_BYTES: usize = 24 * 1024 * 1024;
 
-/// Sets or removes the value of a key.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Change {
-    pub(crate) table: Table,
-    pub(crate) key: Vec<u8>,
-    pub(crate) value: Option<Vec<u8>>,
-}
+/// Maximum number of buckets in a page.
+const PAGE_BUCKETS: usize = 256;
+
+/// Bytes written from which closing does the work of the next start. sled reads them all again at that time.
+const REOPEN_BYTES: usize = 1024 * 1024;
 
 /// Error of the index, which must be dropped then.
 #[derive(Debug, Error)]
 #[error("{0}")]
-pub(crate) struct IndexError(pub(crate) String);
+pub(super) struct IndexError(String);
 
-/// A key-value store. The module documentation has its contract.
-pub(crate) trait Index: Send + Sync + Debug {
-    /// Returns the name that people use.
-    fn kind(&self) -> &'static str;
+impl From<StoreError> for IndexError {
+    fn from(error: StoreError) -> Self {
+        Self(error.to_string())
+    }
+}
 
-    /// Returns the value of a key.
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError>;
+impl From<std::io::Error> for IndexError {
+    fn from(error: std::io::Error) -> Self {
+        Self(error.to_string())
+    }
+}
 
-    /// Applies all changes, in order.
-    fn apply(&self, changes: &[Change]) -> Result<(), IndexError>;
+/// A question to an index.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Query {
+    /// The entries of one bucket.
+    Bucket(Table, u16),
+    /// The number of the last bucket of a page that begins with this one, in two bytes, and then the entries of the page.
+    Page(Table, u16),
+    /// The encoded summary of the copies.
+    Summary,
+    /// Nothing. It only brings the index up to date.
+    Nothing,
+}
 
-    /// Calls `take` with every key and value of a table, sorted by key.
-    fn scan(&self, table: Table, take: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), IndexError>;
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    changes: BTreeMap<Name, Vec<u8>>,
+    changes_bytes: usize,
+    database: Option<Database>,
+    /// Summary of the copies in the database.
+    summary: Summary,
+    written_bytes: usize,
+    /// The last field, because its lock must outlive the database.
+    files: Option<IndexFiles>,
+}
 
-    /// Removes all entries of a table.
-    fn clear(&self, table: Table) -> Result<(), IndexError>;
+impl Index {
+    /// Returns the index in these files, and the position in the log that it reflects.
+    pub(super) fn open(
+        files: IndexFiles,
+        notices: &Notices,
+    ) -> Result<(Self, Option<Position>), IndexError> {
+        let database = files.open(notices)?;
+        let state = database.as_ref().map(|it| it.get(STATE)).transpose()?.flatten();
+        let (position, summary) = state.as_deref().and_then(decode_state).unzip();
+        let (summary, files) = (summary.unwrap_or_default(), Some(files));
+        Ok((Self { database, summary, files, ..Self::default() }, position))
+    }
 
-    /// Passes all data to the operating system, so that the next process finds it.
-    fn flush(&self) -> Result<(), IndexError>;
+    pub(super) fn has_files(&self) -> bool {
+        self.files.is_some()
+    }
+
+    /// Applies one of a series of changes, which [`Self::settle`] must end.
+    pub(super) fn apply(&mut self, change: &Change) -> Result<(), IndexError> {
+        let name = [change.table as u8, change.key[0], change.key[1]];
+        bucket::push(self.changes.entry(name).or_default(), &change.key, &change.value);
+        self.changes_bytes += 2 + change.key.len() + change.value.len();
+        self.write_from(BULK_BYTES)
+    }
+
+    pub(super) fn settle(&mut self) -> Result<(), IndexError> {
+        self.write_from(CHANGES_BYTES)
+    }
+
+    /// Moves the changes to the database if they have this size.
+    fn write_from(&mut self, bytes: usize) -> Result<(), IndexError> {
+        let Some(files) = self.files.as_ref().filter(|_| self.changes_bytes >= bytes) else {
+            return Ok(());
+        };
+        let database = match &self.database {
+            Some(database) => database,
+            None => self.database.insert(files.create()?),
+        };
+        self.changes_bytes = 0;
+        for (name, changes) in std::mem::take(&mut self.changes) {
+            let before = database.get(&name)?.unwrap_or_default();
+            let after = bucket::merge(&before, &changes);
+            recount(&mut self.summary, name, &before, &after);
+            database.set(&name, &after)?;
+            self.written_bytes += after.len();
+        }
+        Ok(())
+    }
+
+    /// Removes everything. A new database is also free of the garbage that sled keeps.
+    pub(super) fn clear(&mut self) -> Result<(), IndexError> {
+        *self = Self { files: self.files.take(), ..Self::default() };
+        self.files.iter().try_for_each(IndexFiles::remove)
+    }
+
+    pub(super) fn answer(&self, query: Query) -> Result<Vec<u8>, IndexError> {
+        match query {
+            Query::Bucket(table, number) => {
+                let name = name_of(table, number);
+                Ok(bucket::merge(&self.stored(name)?, self.changes.get(&name).map_or(&[], |it| it)))
+            }
+            Query::Page(table, first) => self.page(table, first),
+            Query::Summary => {
+                let mut summary = self.summary.clone();
+                let [first, last] = [0, u16::MAX].map(|it| name_of(Table::Copies, it));
+                for (name, changes) in self.changes.range(first..=last) {
+                    let before = self.stored(*name)?;
+                    recount(&mut summary, *name, &before, &bucket::merge(&before, changes));
+                }
+                summary.encode().map_err(|error| IndexError(error.to_string()))
+            }
+            Query::Nothing => Ok(Vec::new()),
+        }
+    }
+
+    fn stored(&self, name: Name) -> Result<Vec<u8>, IndexError> {
+        self.database.as_ref().map_or(Ok(None), |it| it.get(&name)).map(Option::unwrap_or_default)
+    }
+
+    fn page(&self, table: Table, first: u16) -> Result<Vec<u8>, IndexError> {
+        let (first, end) = (name_of(table, first), name_of(table, u16::MAX));
+        let stored = self.database.as_ref().map(|it| it.first(first..=end, PAGE_BUCKETS));
+        let mut all = BTreeMap::from_iter(stored.transpose()?.unwrap_or_default());
+        for (name, _) in self.changes.range(first..=end).take(PAGE_BUCKETS) {
+            all.entry(*name).or_default();
+        }
+        let last = all.keys().nth(PAGE_BUCKETS - 1).copied().unwrap_or(end);
+        let mut page = last[1..].to_vec();
+        for (name, stored) in all.range(..=last) {
+            page.extend(bucket::merge(stored, self.changes.get(name).map_or(&[], |it| it)));
+        }
+        Ok(page)
+    }
+
+    /// Closes the index at this position of the log, so that its next owner can continue with it.
+    pub(super) fn close(
+        mut self,
+        position: Position,
+        synchronises: bool,
+    ) -> Result<(), IndexError> {
+        let has_written = self.written_bytes > 0;
+        if has_written {
+            self.write_from(0)?;
+        }
+        let (Some(database), Some(files)) = (self.database.take(), &self.files) else {
+            return Ok(());
+        };
+        if has_written {
+            let summary = self.answer(Query::Summary)?;
+            database
+                .set(STATE, &[&position.0[..], &position.1.to_le_bytes(), &summary].concat())?;
+        }
+        database.flush()?;
+        drop(database);
+        if synchronises && self.written_bytes >= REOPEN_BYTES {
+            files.create()?.flush()?;
+        }
+        files.mark_closed(synchronises)
+    }
+}
+
+fn name_of(table: Table, number: u16) -> Name {
+    let [high, low] = number.to_be_bytes();
+    [table as u8, high, low]
+}
+
+fn decode_state(bytes: &[u8]) -> Option<(Position, Summary)> {
+    let (generation, rest) = bytes.split_first_chunk()?;
+    let (offset, summary) = rest.split_first_chunk()?;
+    Some(((*generation, u64::from_le_bytes(*offset)), Summary::decode(summary).ok()?))
+}
+
+/// Applies the change of a bucket to the summary.
+fn recount(summary: &mut Summary, name: Name, before: &[u8], after: &[u8]) {
+    if name[0] != Table::Copies as u8 {
+        return;
+    }
+    for (bucket, is_added) in [(after, true), (before, false)] {
+        let heads =
+            entries(bucket).filter_map(|(_, value)| CopyHead::decode(split_value(value)?.1));
+        heads.for_each(|it| summary.count(it.day, it.fingerprint, it.is_of_step, is_added));
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use mesh_protocol::random::Random;
+
     use super::*;
+    use crate::store::layout::Layout;
 
-    fn set(table: Table, key: &[u8], value: &[u8]) -> Change {
-        Change { table, key: key.to_vec(), value: Some(value.to_vec()) }
-    }
+    type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 
-    fn contents(index: &dyn Index, table: Table) -> Vec<(Vec<u8>, Vec<u8>)> {
-        let mut all = Vec::new();
-        index.scan(table, &mut |key, value| all.push((key.to_vec(), value.to_vec()))).unwrap();
+    fn contents(index: &Index) -> Model {
+        let (mut all, mut next) = (Model::new(), Some(0));
+        while let Some(first) = next {
+            let page = index.answer(Query::Page(Table::Pins, first)).unwrap();
+            all.extend(entries(&page[2..]).map(|(key, value)| (key.to_vec(), value.to_vec())));
+            next = u16::from_be_bytes([page[0], page[1]]).checked_add(1);
+        }
         all
     }
 
-    fn pair(key: &[u8], value: &[u8]) -> (Vec<u8>, Vec<u8>) {
-        (key.to_vec(), value.to_vec())
-    }
-
-    fn conforms(index: &dyn Index) {
-        assert_eq!(index.get(Table::Meta, b"k").unwrap(), None);
-        assert_eq!(contents(index, Table::Meta), []);
-        // In a batch, later changes win. Tables are separate. Keys may be empty and have any bytes.
-        let batch = [
-            set(Table::Meta, b"k", b"1"),
-            set(Table::Meta, b"k", b"2"),
-            set(Table::Meta, b"", b"empty"),
-            set(Table::Meta, b"\xff\xff", b""),
-            set(Table::Pins, b"k", b"pin"),
-            Change { table: Table::Meta, key: b"never".to_vec(), value: None },
-        ];
-        index.apply(&batch).unwrap();
-        assert_eq!(index.get(Table::Meta, b"k").unwrap().as_deref(), Some(&b"2"[..]));
-        assert_eq!(index.get(Table::Reductions, b"k").unwrap(), None);
-        let wanted = [pair(b"", b"empty"), pair(b"k", b"2"), pair(b"\xff\xff", b"")];
-        assert_eq!(contents(index, Table::Meta), wanted);
-        let gone = Change { table: Table::Meta, key: b"k".to_vec(), value: None };
-        index.apply(&[gone]).unwrap();
-        assert_eq!(index.get(Table::Meta, b"k").unwrap(), None);
-        index.clear(Table::Meta).unwrap();
-        assert_eq!(contents(index, Table::Meta), []);
-        assert_eq!(contents(index, Table::Pins), [pair(b"k", b"pin")]);
-        index.flush().unwrap();
-    }
-
-    fn shared_by_threads(index: &dyn Index) {
-        std::thread::scope(|scope| {
-            for thread in 0..4_u8 {
-                scope.spawn(move || {
-                    for n in 0..100_u8 {
-                        index.apply(&[set(Table::Reductions, &[thread, n], &[n])]).unwrap();
-                        assert!(index.get(Table::Reductions, &[thread, n]).unwrap().is_some());
-                    }
-                });
-            }
-        });
-        assert_eq!(contents(index, Table::Reductions).len(), 400);
-    }
-
     #[test]
-    fn memory_index_conforms() {
-        conforms(&MemoryIndex::default());
-        shared_by_threads(&MemoryIndex::default());
-    }
-
-    #[test]
-    fn sled_index_conforms_and_keeps_flushed_data() {
+    fn an_index_equals_a_map_after_random_changes_and_closings() {
         let directory = tempfile::tempdir().unwrap();
-        let index = SledIndex::open(directory.path()).unwrap();
-        conforms(&index);
-        shared_by_threads(&index);
-        index.flush().unwrap();
-        drop(index);
-        let index = SledIndex::open(directory.path()).unwrap();
-        assert_eq!(contents(&index, Table::Pins), [pair(b"k", b"pin")]);
-        assert_eq!(contents(&index, Table::Reductions).len(), 400);
-    }
-
-    #[test]
-    fn a_damaged_sled_returns_an_error_instead_of_a_panic() {
-        let directory = tempfile::tempdir().unwrap();
-        let index = SledIndex::open(directory.path()).unwrap();
-        shared_by_threads(&index);
-        drop(index);
-        for entry in std::fs::read_dir(directory.path()).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_file() {
-                std::fs::write(path, b"not what sled wrote").unwrap();
+        let (layout, notices) = (Layout::open(directory.path()).unwrap(), Notices::default());
+        let (mut random, mut model, mut position) = (Random::new(7), Model::new(), None);
+        for round in 0..4 {
+            let files = IndexFiles::claim(&layout, "boot").unwrap().unwrap();
+            let (mut index, found) = Index::open(files, &notices).unwrap();
+            assert_eq!(found, position);
+            for _ in 0..5000 {
+                let key = [random.below(40), random.below(40), random.below(3)].map(|it| it as u8);
+                let (key, value) = (key.to_vec(), vec![round; random.below(3) as usize * 20]);
+                match value.is_empty() {
+                    true => model.remove(&key),
+                    false => model.insert(key.clone(), value.clone()),
+                };
+                index.apply(&Change { table: Table::Pins, key, value }).unwrap();
+                index.settle().unwrap();
             }
+            assert_eq!(contents(&index), model);
+            position = Some(([round; 16], 8));
+            index.close(position.unwrap(), round == 2).unwrap();
         }
-        assert!(SledIndex::open(directory.path()).is_err());
+        assert_eq!(notices.take(), []);
     }
 }

@@ -3,18 +3,19 @@
 //! sled 0.34 is not developed any more. Measurements showed that it loses or corrupts its data in
 //! power failures (its flush does not reach the disk), and panics on damaged files. So it only
 //! stores data that can be rebuilt, every call catches its panics, and the store opens it only if
-//! its last owner closed it since the machine was started.
+//! its last owner closed it, and either since the machine was started or with a synchronisation of its files.
 
 use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use super::{Change, Index, IndexError, Table};
+use super::IndexError;
+use super::bucket::Name;
 use crate::fault::{self, FaultPoint};
 
-/// Size of the cache: enough for the hot part of a million reductions.
-const CACHE_BYTES: u64 = 64 * 1024 * 1024;
+/// Size of the cache. The kernel has the rest.
+const CACHE_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Time to wait for the file lock of a database that its last owner has closed. sled's threads, and
 /// children forked meanwhile, keep the descriptor open for a few milliseconds longer.
@@ -25,14 +26,14 @@ const LOCK_PAUSE: Duration = Duration::from_millis(2);
 
 /// A sled database with all tables in one tree.
 #[derive(Debug)]
-pub(crate) struct SledIndex {
+pub(super) struct Database {
     // `None` after it was dropped, which happens where a panic can be caught.
     database: Option<sled::Db>,
 }
 
-impl SledIndex {
+impl Database {
     /// Opens or creates the database in `directory`.
-    pub(crate) fn open(directory: &Path) -> Result<Self, IndexError> {
+    pub(super) fn open(directory: &Path) -> Result<Self, IndexError> {
         let config = sled::Config::new()
             .path(directory)
             .cache_capacity(CACHE_BYTES)
@@ -50,6 +51,39 @@ impl SledIndex {
             }
         })?;
         Ok(Self { database: Some(database) })
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError> {
+        self.with(|database| Ok(database.get(key)?.map(|value| value.to_vec())))
+    }
+
+    /// Sets a value. An empty one removes the key.
+    pub(super) fn set(&self, key: &[u8], value: &[u8]) -> Result<(), IndexError> {
+        self.with(|database| match value {
+            [] => database.remove(key).map(drop),
+            _ => database.insert(key, value).map(drop),
+        })
+    }
+
+    /// Returns the first keys of a range, with their values.
+    pub(super) fn first(
+        &self,
+        range: std::ops::RangeInclusive<Name>,
+        count: usize,
+    ) -> Result<Vec<(Name, Vec<u8>)>, IndexError> {
+        self.with(|database| {
+            let mut all = Vec::new();
+            for entry in database.range(range).take(count) {
+                let (key, value) = entry?;
+                all.extend(key.first_chunk().map(|key| (*key, value.to_vec())));
+            }
+            Ok(all)
+        })
+    }
+
+    /// Passes all data to the operating system, so that the next process finds it.
+    pub(super) fn flush(&self) -> Result<(), IndexError> {
+        self.with(|database| database.flush().map(drop))
     }
 
     fn with<T>(&self, call: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, IndexError> {
@@ -83,55 +117,7 @@ fn guarded<T>(call: impl FnOnce() -> sled::Result<T>) -> Result<T, IndexError> {
     }
 }
 
-impl Index for SledIndex {
-    fn kind(&self) -> &'static str {
-        "sled"
-    }
-
-    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError> {
-        self.with(|database| Ok(database.get(table.key(key))?.map(|value| value.to_vec())))
-    }
-
-    fn apply(&self, changes: &[Change]) -> Result<(), IndexError> {
-        // Not as a batch, because sled writes a batch to its file at once, with seven threads that
-        // all wake up.
-        self.with(|database| {
-            changes.iter().try_for_each(|change| {
-                let key = change.table.key(&change.key);
-                match &change.value {
-                    Some(value) => database.insert(key, value.as_slice()),
-                    None => database.remove(key),
-                }
-                .map(drop)
-            })
-        })
-    }
-
-    fn scan(&self, table: Table, take: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), IndexError> {
-        self.with(|database| {
-            for entry in database.scan_prefix([table.prefix()]) {
-                let (key, value) = entry?;
-                take(&key[1..], &value);
-            }
-            Ok(())
-        })
-    }
-
-    fn clear(&self, table: Table) -> Result<(), IndexError> {
-        self.with(|database| {
-            for key in database.scan_prefix([table.prefix()]).keys() {
-                database.remove(key?)?;
-            }
-            Ok(())
-        })
-    }
-
-    fn flush(&self) -> Result<(), IndexError> {
-        self.with(|database| database.flush().map(|_| ()))
-    }
-}
-
-impl Drop for SledIndex {
+impl Drop for Database {
     fn drop(&mut self) {
         // Data that is not written here is rebuilt.
         let database = self.database.take();
@@ -150,13 +136,13 @@ mod tests {
     #[test]
     fn open_waits_for_the_lock_of_a_closed_database() {
         let directory = tempfile::tempdir().unwrap();
-        drop(SledIndex::open(directory.path()).unwrap());
+        drop(Database::open(directory.path()).unwrap());
         let late = std::fs::File::open(directory.path().join("db")).unwrap();
         while !lock::try_keep_lock(&late) {
             std::thread::yield_now();
         }
         std::thread::scope(|scope| {
-            let opened = scope.spawn(|| SledIndex::open(directory.path()).map(drop));
+            let opened = scope.spawn(|| Database::open(directory.path()).map(drop));
             drop(late);
             opened.join().unwrap().unwrap();
         });

@@ -41,6 +41,9 @@ const LOG_MAGIC: [u8; 8] = *b"\x89MSLOG\0\x01";
 /// Identifies a log file after compactions.
 pub(crate) type Generation = [u8; 16];
 
+/// A log file, and the offset up to which it was read.
+pub(crate) type Position = (Generation, u64);
+
 /// Position of a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Location {
@@ -72,14 +75,6 @@ pub(crate) struct Log {
     generation: Generation,
     /// Offset of the first record that the sink has not received.
     position: u64,
-}
-
-/// A record of the compacted log.
-pub(crate) enum CompactedRecord {
-    /// A record to copy from the old log.
-    At(Location),
-    /// A pin.
-    Pin(Digest, String),
 }
 
 impl Log {
@@ -138,7 +133,7 @@ impl Log {
     }
 
     /// Returns the current position, to be stored with the data derived from the records.
-    pub(crate) fn position(&self) -> (Generation, u64) {
+    pub(crate) fn position(&self) -> Position {
         (self.generation, self.position)
     }
 
@@ -151,6 +146,20 @@ impl Log {
             && position.is_multiple_of(record::ALIGNMENT);
         self.position = if known { position } else { LOG_HEADER_BYTES };
         known
+    }
+
+    /// Continues at the position of the process that has the index. Returns false if that has read another file.
+    pub(crate) fn follow(&mut self, (generation, position): Position) -> Result<bool, StoreError> {
+        if self.position() == (generation, position) {
+            return Ok(true);
+        }
+        self.reopen_if_replaced(&mut |_| Ok(()))?;
+        Ok(self.resume(generation, position))
+    }
+
+    /// Returns the size of the whole file, in bytes.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        fs::metadata(&self.path).map_or(0, |metadata| metadata.len())
     }
 
     /// Returns to the beginning.
@@ -186,13 +195,8 @@ impl Log {
         let scanned = scan::scan(&self.file, self.position, length, &mut |location, record| {
             sink(LogEvent::Record(location, record))
         });
-        let scan::Scanned { position, skipped, torn } = match scanned {
-            Ok(scanned) => scanned,
-            Err(scan::ScanError::Read(error)) => {
-                return Err(StoreError::io("read", &self.path, error));
-            }
-            Err(scan::ScanError::Sink(error)) => return Err(error),
-        };
+        let scan::Scanned { position, skipped, torn } =
+            scanned.map_err(|error| error.at(&self.path))?;
         for (at, bytes) in skipped {
             self.notices.push(Notice::CorruptLog { at, bytes });
         }
@@ -267,41 +271,58 @@ impl Log {
         sink(LogEvent::Record(location, Record { kind: Some(kind), digest, body }))
     }
 
-    /// Returns the bytes of one record, for [`record::decode`].
-    pub(crate) fn read(&self, location: Location) -> Result<Vec<u8>, StoreError> {
-        read_at(&self.file, location).with_path("read", &self.path)
-    }
-
     /// Returns the file, so that it can be synchronised without blocking other threads.
     pub(crate) fn file(&self) -> (Arc<File>, PathBuf) {
         (Arc::clone(&self.file), self.path.clone())
     }
 
-    /// Returns the size of the log, in bytes.
-    pub(crate) fn length(&self) -> u64 {
-        self.position
-    }
-
-    /// Returns a handle to the current file, for [`Source::replace`].
+    /// Returns a handle to the current file.
     pub(crate) fn source(&self) -> Source {
-        Source { file: Arc::clone(&self.file), path: self.path.clone(), tmp: self.tmp.clone() }
+        let (file, generation) = (Arc::clone(&self.file), self.generation);
+        Source { file, generation, path: self.path.clone(), tmp: self.tmp.clone() }
     }
 }
 
-/// The log before a compaction. Writing the new one takes a while, in which others can read the old
-/// one.
+/// One generation of the log. It stays readable after a compaction.
 pub(crate) struct Source {
     file: Arc<File>,
+    pub(crate) generation: Generation,
     path: PathBuf,
     tmp: PathBuf,
 }
 
 impl Source {
+    /// Reads a record and passes it to `take`. Returns `None` if it is damaged.
+    pub(crate) fn read<T>(
+        &self,
+        location: Location,
+        take: impl FnOnce(Record<'_>) -> Option<T>,
+    ) -> Result<Option<T>, StoreError> {
+        let bytes = read_at(&self.file, location).with_path("read", &self.path)?;
+        Ok(record::decode(location.offset, &bytes).and_then(take))
+    }
+
+    /// Passes the records in about the last `bytes` of the file to `take`.
+    pub(crate) fn read_last(
+        &self,
+        bytes: u64,
+        take: &mut dyn FnMut(Record<'_>),
+    ) -> Result<(), StoreError> {
+        let length = self.file.metadata().with_path("look at", &self.path)?.len();
+        let from = length.saturating_sub(bytes).next_multiple_of(record::ALIGNMENT);
+        let scanned =
+            scan::scan(&self.file, from.max(LOG_HEADER_BYTES), length, &mut |_, record| {
+                take(record);
+                Ok(())
+            });
+        scanned.map(drop).map_err(|error| error.at(&self.path))
+    }
+
     /// Replaces the log by one with only these records. Nobody can append meanwhile.
     pub(crate) fn replace(
         &self,
         _held: &LockGuard<'_>,
-        records: Vec<CompactedRecord>,
+        records: Vec<Location>,
     ) -> Result<(), StoreError> {
         let temporary = Temporary::file(&self.tmp)?;
         self.write_compacted(&temporary, records)?;
@@ -316,27 +337,20 @@ impl Source {
     fn write_compacted(
         &self,
         temporary: &Temporary,
-        records: Vec<CompactedRecord>,
+        records: Vec<Location>,
     ) -> Result<(), StoreError> {
         let mut out = std::io::BufWriter::new(temporary.file_handle());
         let mut offset = LOG_HEADER_BYTES;
         out.write_all(&header()).with_path("write", temporary.path())?;
-        for record in records {
-            let bytes = match record {
-                CompactedRecord::Pin(digest, note) => {
-                    record::encode(offset, Kind::Pin, digest, note.as_bytes())
-                }
-                CompactedRecord::At(location) => {
-                    let old = read_at(&self.file, location).with_path("read", &self.path)?;
-                    match record::decode(location.offset, &old) {
-                        Some(Record { kind: Some(kind), digest, body }) => {
-                            record::encode(offset, kind, digest, body)
-                        }
-                        // The record was damaged since it was read, so nothing is left to copy.
-                        _ => continue,
-                    }
-                }
+        for location in records {
+            let old = read_at(&self.file, location).with_path("read", &self.path)?;
+            // A record that was damaged since it was read leaves nothing to copy.
+            let Some(Record { kind: Some(kind), digest, body }) =
+                record::decode(location.offset, &old)
+            else {
+                continue;
             };
+            let bytes = record::encode(offset, kind, digest, body);
             out.write_all(&bytes).with_path("write", temporary.path())?;
             offset += bytes.len() as u64;
         }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 0  3  f5 4c 52     magic, to find the next record after damaged bytes
-//! 3  1  kind         1 reduction, 2 forget, 3 pin, 4 unpin; others are skipped
+//! 3  1  kind         1 reduction, 2 forget, 3 pin, 4 unpin, 5 entry, 6 erase; others are skipped
 //! 4  4  length of the payload, little-endian
 //! 8  4  CRC-32 of offset (8 bytes), kind, length and payload
 //! 12 4  zero
@@ -37,6 +37,10 @@ pub(crate) enum Kind {
     Pin,
     /// The object is no longer pinned.
     Unpin,
+    /// An entry of another [table](crate::memo::tables). Releases up to 0.3.0 skip it.
+    Entry,
+    /// The entry of any table is gone. They skip it too.
+    Erase,
 }
 
 impl Kind {
@@ -46,11 +50,13 @@ impl Kind {
             Self::Forget => 2,
             Self::Pin => 3,
             Self::Unpin => 4,
+            Self::Entry => 5,
+            Self::Erase => 6,
         }
     }
 
     fn of_code(code: u8) -> Option<Self> {
-        [Self::Reduction, Self::Forget, Self::Pin, Self::Unpin]
+        [Self::Reduction, Self::Forget, Self::Pin, Self::Unpin, Self::Entry, Self::Erase]
             .into_iter()
             .find(|kind| kind.code() == code)
     }

@@ -32,6 +32,15 @@ pub(super) enum ScanError {
     Sink(StoreError),
 }
 
+impl ScanError {
+    pub(super) fn at(self, log: &std::path::Path) -> StoreError {
+        match self {
+            Self::Read(error) => StoreError::io("read", log, error),
+            Self::Sink(error) => error,
+        }
+    }
+}
+
 impl From<io::Error> for ScanError {
     fn from(error: io::Error) -> Self {
         Self::Read(error)

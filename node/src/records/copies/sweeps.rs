@@ -1,0 +1,193 @@
+//! Performs the comparisons and sweeps of [`Repair`]: reads stored copies, and asks their keepers which they have.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use libp2p::futures::future::join_all;
+use mesh_protocol::codec::Message as _;
+use mesh_protocol::disclosure::Readers;
+use mesh_protocol::limits;
+use mesh_protocol::peer::PeerId;
+use mesh_protocol::records::copies::{Checked, Repair, Replicator};
+use mesh_protocol::time::Time;
+use mesh_protocol::wire::copies::{Attestation, CopyId, CopyRequest, CopyResponse};
+use mesh_protocol::wire::summaries::{Day, Summary, SummaryRequest, SummaryResponse, day_of};
+use mesh_store::{Store, files};
+use tokio::task::spawn_blocking;
+
+use super::{CHECK_PATIENCE, Copies};
+use crate::in_place::in_place;
+
+/// File in a store with the state after the last sweep. Without it, all days are swept.
+const CHECKED: &str = "checked";
+
+pub(super) struct Sweeps {
+    pub(super) machine: Repair,
+    store: Store,
+    copies: Arc<Copies>,
+    running: Option<Sweep>,
+}
+
+struct Sweep {
+    days: BTreeSet<Day>,
+    /// Position of the next page; `None` after the last.
+    next: Option<u16>,
+    /// Copies that are not read yet.
+    left: u64,
+    /// Members that have not answered, and are not asked again.
+    silent: BTreeSet<PeerId>,
+    /// Results of steps that no other member has taken.
+    alone: BTreeSet<CopyId>,
+}
+
+impl Sweeps {
+    pub(super) fn new(store: Store, copies: Arc<Copies>) -> Self {
+        let saved = files::read(&store.root().join(CHECKED), Checked::FORMAT.bytes_max);
+        let checked = saved.ok().and_then(|it| Checked::decode(&it).ok()).unwrap_or_default();
+        Self { machine: Repair::new(checked, Time::ZERO), store, copies, running: None }
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Returns true if a sweep has copies left to read.
+    pub(super) fn has_pages(&self) -> bool {
+        self.running.as_ref().is_some_and(|it| it.next.is_some())
+    }
+
+    /// Returns the number of copies that have yet to be checked. A comparison that comes soon counts as one.
+    pub(super) fn waiting(&self) -> usize {
+        let left = self.running.as_ref().map_or(0, |it| it.left.max(1));
+        left.max(self.machine.urgent_at().is_some().into()) as usize
+    }
+
+    /// Returns the summary of this node, those of the keepers, and the keepers that have not answered in time.
+    async fn summaries(&self) -> (Summary, BTreeMap<PeerId, Summary>, BTreeSet<PeerId>) {
+        let (copies, own) = (&self.copies, in_place(|| super::summary_of(&self.store)));
+        let ask = |peer| async move {
+            (peer, copies.client.ask(peer, &SummaryRequest::Summarize, CHECK_PATIENCE).await)
+        };
+        // Asking the others would connect all members of a large mesh with each other.
+        let connected = BTreeSet::from_iter(copies.terms.lock().keys().copied());
+        let asked = self
+            .machine
+            .keepers()
+            .filter(|it| own.days().next().is_some() && connected.contains(it));
+        let (mut others, mut silent) = (BTreeMap::new(), BTreeSet::new());
+        for (peer, answer) in join_all(asked.map(ask)).await {
+            match answer {
+                Ok(SummaryResponse::Summary(summary)) => _ = others.insert(peer, summary),
+                Err(error) if error.kind() == io::ErrorKind::TimedOut => _ = silent.insert(peer),
+                _ => {}
+            }
+        }
+        (own, others, silent)
+    }
+
+    /// Compares the summaries, and begins to sweep the days that need it.
+    pub(super) async fn begin(&mut self, now: Time, is_leaving: bool) {
+        let (own, others, silent) = self.summaries().await;
+        let days = self.machine.begin(now, &own, &others, is_leaving);
+        let left = days.iter().map(|day| own.of(*day).copies).sum();
+        let next = (!days.is_empty()).then_some(0);
+        self.running = Some(Sweep { days, next, left, silent, alone: BTreeSet::new() });
+    }
+
+    /// Gives the replicator the next page of the sweep, with the members that have its results.
+    pub(super) async fn feed(&mut self, now: Time, replicator: &mut Replicator) {
+        let Some(sweep) = &mut self.running else { return };
+        let Some(first) = sweep.next.take() else { return };
+        let (store, days) = (self.store.clone(), sweep.days.clone());
+        let read = spawn_blocking(move || {
+            let mut page = Vec::<(CopyId, u64, Readers)>::new();
+            let take = |it: Attestation| page.push((it.id(), it.bytes, it.readers));
+            store
+                .copies()
+                .read_page(first, |day| days.contains(&day), take)
+                .map(|next| (page, next))
+        });
+        let page;
+        (page, sweep.next) = match read.await {
+            Ok(Ok(read)) => read,
+            Ok(Err(error)) => return tracing::warn!(%error, "cannot read the copies"),
+            Err(_) => return,
+        };
+        sweep.left = sweep.left.saturating_sub(page.len() as u64);
+        let mut questions = BTreeMap::<PeerId, Vec<CopyId>>::new();
+        for (id, bytes, readers) in page {
+            for keeper in replicator.possible_keepers(id.thunk, &readers) {
+                questions.entry(keeper).or_default().push(id);
+            }
+            replicator.hold_stored(now, id, bytes, Arc::new(readers));
+        }
+        questions.retain(|peer, _| !sweep.silent.contains(peer));
+        let answers =
+            join_all(questions.iter().map(|(peer, ids)| kept_by(&self.copies, *peer, ids)));
+        for ((peer, ids), answers) in questions.iter().zip(answers.await) {
+            let Ok(answers) = answers else {
+                sweep.silent.insert(*peer);
+                continue;
+            };
+            let kept = ids.iter().zip(answers).filter(|(_, has)| *has);
+            kept.for_each(|(id, _)| replicator.on_kept(*id, *peer));
+        }
+    }
+
+    /// Notes results that no other member has taken.
+    pub(super) fn on_alone(&mut self, ids: Vec<CopyId>) {
+        for id in ids {
+            self.machine.on_alone(day_of(id.made_s));
+            self.running
+                .iter_mut()
+                .filter(|_| id.is_of_step())
+                .for_each(|it| _ = it.alone.insert(id));
+        }
+    }
+
+    /// Ends a sweep that has read everything. Returns the number of its results that no other member has taken.
+    pub(super) async fn finish(&mut self, is_leaving: bool) -> Option<usize> {
+        let sweep = self.running.take_if(|it| it.next.is_none())?;
+        if !sweep.days.is_empty() && !is_leaving {
+            let (own, others, _) = self.summaries().await;
+            self.machine.confirm(&own, &others);
+        }
+        if self.machine.finish()
+            && let Ok(bytes) = self.machine.checked().encode()
+        {
+            // A missing or damaged file costs one sweep.
+            let _ = in_place(|| std::fs::write(self.store.root().join(CHECKED), bytes));
+        }
+        Some(sweep.alone.len())
+    }
+}
+
+/// Returns for each copy whether a member has it.
+async fn kept_by(copies: &Copies, peer: PeerId, ids: &[CopyId]) -> io::Result<Vec<bool>> {
+    let unfit = || io::Error::other("its answer does not fit the request");
+    let mut all = Vec::new();
+    for some in ids.chunks(limits::BRIEF_IDS) {
+        let request = SummaryRequest::Have(some.iter().map(CopyId::brief).collect());
+        match copies.client.ask::<SummaryResponse>(peer, &request, CHECK_PATIENCE).await {
+            Ok(response) => all.extend(response.answers(some.len()).ok_or_else(unfit)?),
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
+            // Release 0.3.0 closes the stream.
+            Err(_) => {
+                for few in some.chunks(limits::COPIES_BATCH) {
+                    match copies
+                        .client
+                        .ask(peer, &CopyRequest::Check(few.to_vec()), CHECK_PATIENCE)
+                        .await?
+                    {
+                        CopyResponse::Kept(answers) if answers.len() == few.len() => {
+                            all.extend(answers)
+                        }
+                        _ => return Err(unfit()),
+                    }
+                }
+            }
+        }
+    }
+    Ok(all)
+}

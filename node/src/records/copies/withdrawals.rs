@@ -1,0 +1,153 @@
+//! Withdrawals: runs whose results no longer count, and the removal of these and of those of revoked builders.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use mesh_protocol::limits;
+use mesh_protocol::name::{Digest, ThunkName};
+use mesh_protocol::peer::PeerId;
+use mesh_protocol::thunk::{Reduction, Thunk};
+use mesh_protocol::wire::admission::Cohort;
+use mesh_protocol::wire::copies::RunMark;
+use mesh_store::{Builder, Store, StoreError, files};
+
+use crate::leasing::peer_of;
+use crate::net::membership::now_s;
+use crate::net::swarm::SwarmHandle;
+
+/// File in a store with the hash of the revocations whose results are gone from it.
+const SWEPT: &str = "revocations";
+
+/// The latest withdrawals, with their times in seconds since 1970.
+pub(super) struct Withdrawals(BTreeMap<RunMark, u64>);
+
+impl Withdrawals {
+    pub(super) fn of(store: &Store) -> Result<Self, StoreError> {
+        Ok(Self(store.copies().withdrawals()?.into_iter().collect()))
+    }
+
+    pub(super) fn all(&self) -> Vec<(RunMark, u64)> {
+        self.0.iter().map(|(run, at_s)| (*run, *at_s)).take(limits::WITHDRAWN_KEPT).collect()
+    }
+
+    pub(super) fn has(&self, reduction: &Reduction) -> bool {
+        !self.0.is_empty() && RunMark::of(reduction).is_some_and(|run| self.0.contains_key(&run))
+    }
+
+    /// Returns true if a withdrawal is unknown, and would be kept. Members would otherwise pass it around without end.
+    pub(super) fn is_news(&self, run: RunMark, at_s: u64) -> bool {
+        let now_s = now_s();
+        let is_current = now_s.saturating_sub(limits::COPY_LIFE.s()) < at_s
+            && at_s <= now_s + limits::RECORD_SKEW.s();
+        is_current
+            && !self.0.contains_key(&run)
+            && self.displaced().is_none_or(|oldest| oldest < (at_s, run))
+    }
+
+    /// Returns the withdrawal that has to go for a new one.
+    fn displaced(&self) -> Option<(u64, RunMark)> {
+        let all = self.0.iter().map(|(run, at_s)| (*at_s, *run));
+        (self.0.len() >= limits::WITHDRAWN_KEPT).then(|| all.min())?
+    }
+
+    /// Adds a withdrawal, and returns the one that it has displaced.
+    pub(super) fn add(&mut self, run: RunMark, at_s: u64) -> Option<RunMark> {
+        let oldest = self.displaced().map(|(_, oldest)| oldest);
+        oldest.iter().for_each(|it| _ = self.0.remove(it));
+        self.0.insert(run, at_s);
+        oldest
+    }
+}
+
+/// Revokes the results of these runs in a memo, under all their names.
+pub fn forget_runs(store: &Store, runs: &BTreeSet<RunMark>) -> Result<(), StoreError> {
+    let mut thunks = Vec::new();
+    store.for_each_reduction(&mut |it| {
+        thunks.extend(RunMark::of(&it).filter(|run| runs.contains(run)).map(|_| it.thunk));
+    })?;
+    thunks.into_iter().try_for_each(|thunk| store.forget(thunk))
+}
+
+/// The thunks with results that name the outputs of other thunks, by these.
+#[derive(Default)]
+pub struct Users(BTreeMap<ThunkName, Vec<ThunkName>>);
+
+impl Users {
+    /// Reads all thunks that have a result, and also passes them to `take`. One that is not in the store cannot be
+    /// compared. A build would only use it by its name.
+    pub fn of(store: &Store, mut take: impl FnMut(ThunkName, &Thunk)) -> Result<Self, StoreError> {
+        let mut users = Self::default();
+        store.for_each_reduction(&mut |result| {
+            let Some(thunk) = store.peek_thunk(result.thunk) else { return };
+            take(result.thunk, &thunk);
+            for output in thunk.dependencies() {
+                users.0.entry(output.thunk).or_default().push(result.thunk);
+            }
+        })?;
+        Ok(users)
+    }
+
+    /// Revokes the results of these thunks, and of all that were made from them. Returns their number.
+    pub fn forget(mut self, store: &Store, thunks: Vec<ThunkName>) -> Result<usize, StoreError> {
+        let (mut queue, mut seen, mut order) =
+            (VecDeque::from(thunks), BTreeSet::new(), Vec::new());
+        while let Some(next) = queue.pop_front() {
+            if seen.insert(next) {
+                order.push(next);
+                queue.extend(self.0.remove(&next).into_iter().flatten());
+            }
+        }
+        // The users first, so that another attempt finds them again after a kill.
+        order.iter().rev().try_for_each(|thunk| store.forget(*thunk))?;
+        Ok(order.len())
+    }
+}
+
+/// Removes the results of revoked members and tickets, now and after each revocation. Runs until it is dropped.
+pub(super) async fn follow_revocations(store: Store, swarm: SwarmHandle) {
+    let mut changes = swarm.exclusions();
+    loop {
+        let (store, swarm) = (store.clone(), swarm.clone());
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || sweep(&store, &swarm)).await {
+            tracing::error!(%error, "cannot remove the results of revoked members");
+        }
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn sweep(store: &Store, swarm: &SwarmHandle) -> Result<(), StoreError> {
+    let (mut revoked, own) = (swarm.revoked_peers(), swarm.own());
+    revoked.remove(&own);
+    let hash = Digest::of(Vec::from_iter(revoked.iter().map(|it| it.0)).as_flattened()).hex();
+    let path = store.root().join(SWEPT);
+    if revoked.is_empty() || files::read(&path, 64).is_ok_and(|it| it == hash.as_bytes()) {
+        return Ok(());
+    }
+    let is_revoked = |peer: Option<PeerId>| peer.is_some_and(|it| revoked.contains(&it));
+    let is_void = |it: &Builder| {
+        let ticket = Cohort::in_name(&it.name).map(Cohort::as_peer);
+        [Some(it.peer), it.admin, ticket].into_iter().any(is_revoked)
+    };
+    let mut void = Vec::new();
+    store.for_each_reduction(&mut |it| {
+        let builder = || store.copies().builder_of(&it);
+        // In doubt, the step runs again.
+        if is_revoked(peer_of(&it.executor))
+            || builder().map_or(true, |it| it.is_some_and(|it| is_void(&it)))
+        {
+            void.push(it.thunk);
+        }
+    })?;
+    if !void.is_empty() {
+        let count = Users::of(store, |_, _| ())?.forget(store, void)?;
+        tracing::info!(count, "removed the results of revoked members");
+    }
+    store.copies().retain(|it| {
+        !swarm.excludes(&it.builder) && !is_revoked(peer_of(&it.reduction.executor))
+    })?;
+    store.flush()?;
+    // Without it, the next start does the same.
+    let _ = std::fs::write(path, hash);
+    Ok(())
+}

@@ -1,0 +1,216 @@
+//! Summaries: members compare their [copies](super::copies) day by day, and look only into the days that differ.
+//!
+//! These messages travel on the stream for copies, as its version 2. Release 0.3.0 closes the stream when it gets one.
+//!
+//! ```text
+//!  client                                   server
+//!    | Summarize                    -->       |
+//!    | <--  Summary: a tally for each day     |
+//!    | Have: brief ids              -->       |
+//!    | <--  Had: which of them                |
+//! ```
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::cache_use::CacheUse;
+use super::copies::CopyId;
+use crate::codec::{self, CodecError, Format, Message};
+use crate::limits;
+use crate::records::is_name_of_results;
+use crate::relocation::is_second_key;
+
+/// Description of a message that breaks a rule.
+const BROKEN: &str = "the message breaks the rules of summaries";
+
+/// Number of a day since 1970.
+pub type Day = u32;
+
+/// Returns the day of a time in seconds since 1970.
+pub fn day_of(time_s: u64) -> Day {
+    Day::try_from(time_s / (24 * 60 * 60)).unwrap_or(Day::MAX)
+}
+
+/// A brief id of a copy: six bytes of its thunk's hash, and two that stand for its builder and its time.
+pub type BriefId = [u8; 8];
+
+impl CopyId {
+    /// Number of the bytes of a [`BriefId`] that are those of the thunk's hash.
+    pub const THUNK_BYTES: usize = 6;
+
+    /// Returns its brief form.
+    pub fn brief(&self) -> BriefId {
+        let (thunk, mut brief) = (self.thunk.digest().sha256, self.fingerprint().to_le_bytes());
+        brief[..Self::THUNK_BYTES].copy_from_slice(&thunk[..Self::THUNK_BYTES]);
+        brief
+    }
+
+    /// Returns false for an entry that only accompanies results, such as a second key.
+    pub fn is_of_step(&self) -> bool {
+        !is_name_of_results(self.thunk) && !is_second_key(self.thunk)
+    }
+
+    /// Returns a hash of it.
+    pub fn fingerprint(&self) -> u64 {
+        let parts = [&self.thunk.digest().sha256[..], &self.builder.0, &self.made_s.to_le_bytes()];
+        fingerprint_of(&parts.concat())
+    }
+}
+
+pub(crate) fn fingerprint_of(bytes: &[u8]) -> u64 {
+    let hash = blake3::hash(bytes);
+    u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at]))
+}
+
+/// The copies that were attested on one day.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Tally {
+    /// Their number.
+    pub copies: u64,
+    /// Number of those that are [results of steps](CopyId::is_of_step).
+    pub steps: u64,
+    fingerprints: u64,
+}
+
+/// The copies of a store.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Summary(BTreeMap<Day, Tally>);
+
+impl Summary {
+    /// Adds a copy with this [fingerprint](CopyId::fingerprint), or with `is_added` false takes it out.
+    pub fn count(&mut self, day: Day, fingerprint: u64, is_of_step: bool, is_added: bool) {
+        let (tally, change) = (self.0.entry(day).or_default(), if is_added { 1 } else { -1 });
+        tally.copies = tally.copies.saturating_add_signed(change);
+        tally.steps = tally.steps.saturating_add_signed(if is_of_step { change } else { 0 });
+        tally.fingerprints ^= fingerprint;
+        if tally.copies == 0 {
+            self.0.remove(&day);
+        }
+    }
+
+    /// Returns the part that has not expired at this time.
+    #[must_use]
+    pub fn at(mut self, now_s: u64) -> Self {
+        let first = day_of(now_s.saturating_sub(limits::COPY_LIFE.s()));
+        let last = day_of(now_s.saturating_add(limits::RECORD_SKEW.s()));
+        self.0.retain(|day, _| (first..=last).contains(day));
+        self
+    }
+
+    /// Returns the days that have copies, the oldest first.
+    pub fn days(&self) -> impl Iterator<Item = (Day, Tally)> {
+        self.0.iter().map(|(day, tally)| (*day, *tally))
+    }
+
+    /// Returns the tally of a day.
+    pub fn of(&self, day: Day) -> Tally {
+        self.0.get(&day).copied().unwrap_or_default()
+    }
+
+    /// Returns the number of the results of steps.
+    pub fn steps(&self) -> u64 {
+        self.0.values().fold(0, |sum, it| it.steps.saturating_add(sum))
+    }
+}
+
+impl Tally {
+    pub(crate) fn bytes(self) -> [u8; 16] {
+        (u128::from(self.copies) << 64 | u128::from(self.fingerprints)).to_le_bytes()
+    }
+}
+
+impl Message for Summary {
+    const FORMAT: Format = Format { magic: *b"\x89MSUMRY\x01", bytes_max: 1 << 20 };
+}
+
+/// Message from a client.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SummaryRequest {
+    /// Return your summary.
+    Summarize,
+    /// Say which of these copies you have.
+    Have(Vec<BriefId>),
+    /// Return your use of the cache.
+    Use,
+}
+
+/// Message from a server.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SummaryResponse {
+    /// Its summary.
+    Summary(Summary),
+    /// The positions in the request of the copies that it has, with one bit for each, the lowest first.
+    Had(Vec<u8>),
+    /// Its use of the cache.
+    Use(CacheUse),
+}
+
+impl SummaryResponse {
+    /// Returns the answer to [`SummaryRequest::Have`].
+    pub fn had(answers: &[bool]) -> Self {
+        let byte = |bits: &[bool]| bits.iter().rev().fold(0, |byte, it| byte << 1 | u8::from(*it));
+        Self::Had(answers.chunks(8).map(byte).collect())
+    }
+
+    /// Returns the answers for this number of copies; `None` if the message has others.
+    pub fn answers(&self, count: usize) -> Option<Vec<bool>> {
+        let Self::Had(bytes) = self else { return None };
+        (bytes.len() == count.div_ceil(8))
+            .then(|| (0..count).map(|at| bytes[at / 8] >> (at % 8) & 1 == 1).collect())
+    }
+}
+
+impl Message for SummaryRequest {
+    const FORMAT: Format =
+        Format { magic: *b"\x89MCPASK\x02", bytes_max: limits::COPIES_MESSAGE_BYTES };
+
+    fn check(&self) -> Result<(), CodecError> {
+        let is_kept = match self {
+            Self::Summarize | Self::Use => true,
+            Self::Have(ids) => (1..=limits::BRIEF_IDS).contains(&ids.len()),
+        };
+        codec::require(is_kept, BROKEN)
+    }
+}
+
+impl Message for SummaryResponse {
+    const FORMAT: Format = Format { magic: *b"\x89MCPTEL\x02", bytes_max: 64 * 1024 };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::copies::CopyRequest;
+
+    #[test]
+    fn a_summary_depends_on_the_copies_and_not_on_their_history() {
+        let (mut one, mut other) = (Summary::default(), Summary::default());
+        for (day, fingerprint) in [(1, 5), (1, 6), (2, 7), (3, 8)] {
+            one.count(day, fingerprint, fingerprint > 5, true);
+        }
+        one.count(2, 7, true, false);
+        for (day, fingerprint) in [(3, 8), (1, 6), (1, 5)] {
+            other.count(day, fingerprint, fingerprint > 5, true);
+        }
+        assert_eq!((&one, one.steps()), (&other, 2));
+        let later_s = limits::COPY_LIFE.s() + 2 * 24 * 60 * 60;
+        assert_eq!(Vec::from_iter(one.at(later_s).days().map(|it| it.0)), [3]);
+    }
+
+    #[test]
+    fn answers_travel_as_bits() {
+        let answers = Vec::from_iter((0..21).map(|at| at % 3 == 0));
+        let response = SummaryResponse::had(&answers);
+        assert_eq!((response.answers(21), response.answers(25)), (Some(answers), None));
+    }
+
+    #[test]
+    fn an_earlier_release_takes_a_request_for_another_version_and_not_for_a_lie() {
+        let bytes = SummaryRequest::Summarize.encode().unwrap();
+        assert!(matches!(CopyRequest::decode(&bytes), Err(CodecError::Version(2))));
+    }
+}

@@ -1,0 +1,222 @@
+//! The part of the memo that concerns other members: attestations, the builders of results, and withdrawals.
+
+use mesh_protocol::codec::{self, Format, Message as _};
+use mesh_protocol::disclosure::Readers;
+use mesh_protocol::limits;
+use mesh_protocol::name::{Digest, ThunkName};
+use mesh_protocol::peer::PeerId;
+use mesh_protocol::thunk::Reduction;
+use mesh_protocol::wire::copies::{Attestation, CopyId, RunMark};
+use mesh_protocol::wire::summaries::{BriefId, Day, Summary, day_of};
+
+use super::Entry;
+use super::log::record::Kind;
+use super::tables::{self, CopyHead, Table, key_of};
+use crate::Store;
+use crate::store::error::StoreError;
+use crate::sys;
+
+/// File that exists while the store belongs to a member.
+const MEMBER: &str = "member";
+
+const READERS: Format = Format { magic: *b"\x89MREADR\x01", bytes_max: limits::RECORD_BYTES };
+const BUILDER: Format = Format { magic: *b"\x89MBUILD\x01", bytes_max: limits::RECORD_BYTES };
+
+/// The member from whose word a result has entered the memo.
+#[derive(Clone, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct Builder {
+    /// Its id.
+    pub peer: PeerId,
+    /// Its name, which may have the id of its ticket.
+    pub name: String,
+    /// The admin that has signed its certificate, if that is known.
+    pub admin: Option<PeerId>,
+}
+
+impl Builder {
+    /// Returns the builder with these fields.
+    pub fn new(peer: PeerId, name: String, admin: Option<PeerId>) -> Self {
+        Self { peer, name, admin }
+    }
+}
+
+/// The attestations and the withdrawals of a store. Copies are no results of its memo until a build accepts them.
+#[derive(Clone, Copy, Debug)]
+pub struct Copies<'a>(&'a Store);
+
+impl Store {
+    /// Returns the part of the store that concerns other members.
+    pub fn copies(&self) -> Copies<'_> {
+        Copies(self)
+    }
+}
+
+fn key_of_copy(id: CopyId) -> Vec<u8> {
+    [&id.thunk.digest().sha256[..12], &id.builder.0[..4]].concat()
+}
+
+/// Returns a key that all names of a result have in common.
+pub(crate) fn key_of_run(result: &Reduction) -> [u8; 16] {
+    RunMark::of(result).map_or_else(|| key_of(result.thunk.digest()), |run| run.0)
+}
+
+impl Entry {
+    fn payload<T>(
+        &self,
+        take: impl FnOnce(Digest, &[u8]) -> Option<T>,
+    ) -> Result<Option<T>, StoreError> {
+        self.read(|record| take(record.digest, tables::parts_of(record.body)?[2]))
+    }
+
+    pub(crate) fn attestation(&self) -> Result<Option<Attestation>, StoreError> {
+        self.payload(|_, bytes| Attestation::decode(bytes).ok())
+    }
+}
+
+impl Copies<'_> {
+    fn find(self, table: Table, start: &[u8]) -> Result<Vec<Entry>, StoreError> {
+        self.0.inner().memo.find(table, start)
+    }
+
+    fn put(
+        self,
+        table: Table,
+        thunk: ThunkName,
+        [key, head, payload]: [&[u8]; 3],
+    ) -> Result<(), StoreError> {
+        self.0.append(Kind::Entry, thunk.digest(), &tables::entry(table, key, head, payload))
+    }
+
+    /// Adds an attestation, in place of another one of its builder for its thunk.
+    pub fn insert(self, copy: &Attestation) -> Result<(), StoreError> {
+        let id = copy.id();
+        let bytes = copy.encode().map_err(|source| StoreError::form(id.thunk, source))?;
+        let (day, fingerprint) = (day_of(id.made_s), id.fingerprint());
+        let head = CopyHead { day, fingerprint, is_of_step: id.is_of_step() }.encode();
+        self.put(Table::Copies, id.thunk, [&key_of_copy(id), &head, &bytes])
+    }
+
+    /// Returns the attestations of a thunk, whether or not they still count.
+    pub fn of(self, thunk: ThunkName) -> Result<Vec<Attestation>, StoreError> {
+        let entries = self.find(Table::Copies, &thunk.digest().sha256[..12])?;
+        let all = entries.iter().filter_map(|it| it.attestation().transpose());
+        all.filter(|it| it.as_ref().map_or(true, |it| it.reduction.thunk == thunk)).collect()
+    }
+
+    /// Returns true if the store has an attestation.
+    pub fn has(self, id: BriefId) -> Result<bool, StoreError> {
+        let (thunk, rest) = id.split_at(CopyId::THUNK_BYTES);
+        let entries = self.find(Table::Copies, thunk)?;
+        let mut heads = entries.iter().filter_map(|it| CopyHead::decode(&it.head));
+        Ok(heads.any(|it| it.fingerprint.to_le_bytes().ends_with(rest)))
+    }
+
+    /// Removes an attestation, unless a later one has replaced it.
+    pub fn remove(self, id: CopyId) -> Result<(), StoreError> {
+        let mut entries = self.find(Table::Copies, &key_of_copy(id))?;
+        entries.retain(|it| {
+            CopyHead::decode(&it.head).is_some_and(|it| it.fingerprint == id.fingerprint())
+        });
+        self.0.inner().memo.erase(&entries)
+    }
+
+    /// Calls `take` with the attestations of the wanted days in the page that begins at a position. Returns the position
+    /// of the next page. The first is 0.
+    pub fn read_page(
+        self,
+        first: u16,
+        is_wanted: impl Fn(Day) -> bool,
+        mut take: impl FnMut(Attestation),
+    ) -> Result<Option<u16>, StoreError> {
+        let (entries, next) = self.0.inner().memo.page(Table::Copies, first)?;
+        for entry in entries {
+            if CopyHead::decode(&entry.head).is_some_and(|it| is_wanted(it.day)) {
+                entry.attestation()?.into_iter().for_each(&mut take);
+            }
+        }
+        Ok(next)
+    }
+
+    /// Removes the attestations that `keep` refuses. Reads all of them.
+    pub fn retain(self, mut keep: impl FnMut(&Attestation) -> bool) -> Result<(), StoreError> {
+        self.0
+            .inner()
+            .memo
+            .retain(Table::Copies, &mut |it| Ok(it.attestation()?.is_some_and(|it| keep(&it))))
+    }
+
+    /// Returns the summary of all attestations, without reading them.
+    pub fn summary(self) -> Result<Summary, StoreError> {
+        self.0.inner().memo.summary()
+    }
+
+    /// Declares that the store belongs to a member, whose node attests results.
+    pub fn begin_membership(self) -> Result<(), StoreError> {
+        sys::open_lock_file(&self.0.inner().layout.path(MEMBER)).map(drop)
+    }
+
+    /// Ends that, so that no later mesh gets what was built before.
+    pub fn end_membership(self) -> Result<(), StoreError> {
+        sys::remove(&self.0.inner().layout.path(MEMBER))?;
+        self.0.inner().memo.retain(Table::Unattested, &mut |_| Ok(false))
+    }
+
+    /// Notes that a member has run a thunk without its node, and who may get the result.
+    pub fn note_unattested(self, thunk: ThunkName, readers: &Readers) -> Result<(), StoreError> {
+        if !self.0.inner().layout.path(MEMBER).exists() {
+            return Ok(());
+        }
+        let bytes = codec::encode(READERS, readers).map_err(|it| StoreError::form(thunk, it))?;
+        self.put(Table::Unattested, thunk, [&key_of(thunk.digest()), &[], &bytes])
+    }
+
+    /// Passes those thunks to `take`, and removes them.
+    pub fn take_unattested(
+        self,
+        mut take: impl FnMut(ThunkName, Readers),
+    ) -> Result<(), StoreError> {
+        self.0.inner().memo.retain(Table::Unattested, &mut |entry| {
+            let found = entry.payload(|name, it| Some((name, codec::decode(READERS, it).ok()?)))?;
+            found.into_iter().for_each(|(name, readers)| take(ThunkName(name), readers));
+            Ok(false)
+        })
+    }
+
+    /// Notes the builder of a result of another member, before that is recorded. It holds under all names of the result.
+    pub fn set_builder(self, result: &Reduction, builder: &Builder) -> Result<(), StoreError> {
+        let bytes = codec::encode(BUILDER, &(builder.peer, &builder.name, builder.admin));
+        let bytes = bytes.map_err(|source| StoreError::form(result.thunk, source))?;
+        self.put(Table::Builders, result.thunk, [&key_of_run(result), &[], &bytes])
+    }
+
+    /// Returns the builder of a result; `None` if it was built here, or has come before release 0.4.0.
+    pub fn builder_of(self, result: &Reduction) -> Result<Option<Builder>, StoreError> {
+        let Some(entry) = self.find(Table::Builders, &key_of_run(result))?.pop() else {
+            return Ok(None);
+        };
+        let fields = entry.payload(|_, bytes| codec::decode(BUILDER, bytes).ok())?;
+        Ok(fields.map(|(peer, name, admin)| Builder { peer, name, admin }))
+    }
+
+    /// Records that a run was withdrawn at a time in seconds since 1970.
+    pub fn add_withdrawal(self, run: RunMark, at_s: u64) -> Result<(), StoreError> {
+        self.put(Table::Withdrawals, ThunkName::of(&[]), [&run.0, &at_s.to_le_bytes(), &[]])
+    }
+
+    /// Removes a withdrawal.
+    pub fn remove_withdrawal(self, run: RunMark) -> Result<(), StoreError> {
+        self.0.inner().memo.erase(&self.find(Table::Withdrawals, &run.0)?)
+    }
+
+    /// Returns all withdrawals with their times.
+    pub fn withdrawals(self) -> Result<Vec<(RunMark, u64)>, StoreError> {
+        let mut all = Vec::new();
+        self.0.inner().memo.for_each(Table::Withdrawals, &mut |entry| {
+            let found = entry.key.first_chunk().zip(entry.head.first_chunk());
+            all.extend(found.map(|(run, at_s)| (RunMark(*run), u64::from_le_bytes(*at_s))));
+            Ok(())
+        })?;
+        Ok(all)
+    }
+}
