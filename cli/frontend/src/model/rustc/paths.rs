@@ -11,6 +11,7 @@ use mesh_protocol::relocation::Relocation;
 use serde::{Deserialize, Serialize};
 
 use super::expansion::Reads;
+use super::tokens;
 use crate::call::rustc::{Arguments, Product};
 use crate::context::Context;
 use crate::own_paths::{self, neutral_root};
@@ -33,14 +34,10 @@ impl Sights {
     /// Examines the expanded code of a crate, and the variables that procedural macros have read.
     pub(super) fn of(context: &Context<'_>, code: &str, variables: &BTreeSet<String>) -> Self {
         let texts = || variables.iter().filter_map(|name| context.variable(name)).chain([code]);
-        let names_caller = |line: &str| {
-            !line.trim_start().starts_with("//")
-                && line.split("::caller").skip(1).any(|rest| !rest.starts_with(is_of_word))
-        };
         Self {
             root: context.view.root().is_some_and(|root| texts().any(|it| it.contains(root))),
             installation: texts().any(|it| context.view.installations().are_in(it)),
-            caller: code.lines().any(names_caller),
+            caller: tokens::may_have_segment(code, "caller"),
         }
     }
 }
@@ -187,6 +184,13 @@ fn relative_map<'f>(root: &str, directory: &str, file: &'f str) -> Option<(&'f s
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_code_asks_for_its_caller() {
+        let asks = |code| tokens::may_have_segment(code, "caller");
+        assert!(asks("fn f() { g(Location::caller()) }") && asks("fn f() { \"::caller"));
+        assert!(!asks("/// Location::caller()\nfn f() { g(\"Location::caller()\", a::callers) }"));
+    }
 
     #[test]
     fn absolute_sources_become_relative_to_the_working_directory() {
