@@ -43,6 +43,7 @@ use std::rc::Rc;
 use mesh_protocol::relocation::SecondKey;
 use mesh_protocol::thunk::Thunk;
 
+pub use call::colours::refuses_colours;
 pub use command::{CommandError, CommandLine, ImageRoot, PlannedCommand, UndeclaredPath};
 pub use context::projects::{PROJECT_FILE, VERSION_CONTROL, other_project_at_or_below};
 pub use context::second_key::KeyParts;
@@ -72,18 +73,25 @@ pub use view::store_files::{StoreFiles, regular_file};
 pub struct Frontends {
     settings: Settings,
     mapping: PathMapping,
+    unifies_colours: bool,
     caches: Caches,
 }
 
 impl Frontends {
     /// Creates frontends with empty caches.
     pub fn new(settings: Settings) -> Self {
-        Self { mapping: settings.map_paths.into(), settings, caches: Caches::default() }
+        Self { mapping: settings.map_paths.into(), settings, ..Self::default() }
     }
 
     /// Replaces [`Settings::map_paths`] for the calls of modelled tools.
     pub fn with_mapping(self, mapping: PathMapping) -> Self {
         Self { mapping, ..self }
+    }
+
+    /// Gives compiles the same thunk, whatever they choose for the colours of messages. The caller then also removes the
+    /// colours on a terminal if the call [refuses them](refuses_colours).
+    pub fn with_unified_colours(self) -> Self {
+        Self { unifies_colours: true, ..self }
     }
 
     /// Returns true if a tool with this name has a model.
@@ -128,7 +136,8 @@ impl Frontends {
         };
         let planned = Context::new(&self.settings, &self.caches, call, files).and_then(|context| {
             let parts = Rc::clone(&context.key_parts);
-            Ok((model::plan(tool, context.with(scanning, self.mapping))?, parts.take()))
+            let context = context.with(scanning, self.mapping, self.unifies_colours);
+            Ok((model::plan(tool, context)?, parts.take()))
         });
         match planned {
             Ok((thunk, parts)) => (Plan::Thunk(Box::new(thunk)), parts),

@@ -53,7 +53,7 @@ pub fn predict_with(
 ) -> Result<Result<PredictedStep, Unmodelled>, BuildError> {
     let (relocation, map_paths) = (project::relocation(root), mapping.is_on());
     let settings = Settings { relocation: relocation.clone(), map_paths, ..Settings::default() };
-    let frontends = Frontends::new(settings).with_mapping(mapping);
+    let frontends = Frontends::new(settings).with_mapping(mapping).with_unified_colours();
     let files = StoreFiles::new(store.clone()).with_mapped_root(map_paths.then_some(root));
     let (plan, parts) = frontends.plan_keyed(call, &files);
     let planned = match plan {

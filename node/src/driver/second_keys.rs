@@ -153,6 +153,10 @@ impl SecondKeys {
 
 /// Returns the result of another thunk as that of one with the same key.
 fn converted(store: &Store, own: &Origin, found: &Origin, result: &Reduction) -> Option<Reduction> {
+    for messages in [result.stdout, result.stderr].iter().filter(|_| own.has_other_build(found)) {
+        let messages = store.read(messages.digest(), CONVERTED_BYTES_MAX).ok()?;
+        (!found.is_named_in(&messages)).then_some(())?;
+    }
     let mut converted = Reduction { thunk: own.thunk(), ..result.clone() };
     for (tag, output) in converted.outputs.iter_mut().filter(|_| own.has_other_build(found)) {
         let OutputObject::File { name, .. } = output else { return None };

@@ -2,6 +2,7 @@
 
 pub(crate) mod archiver;
 pub(crate) mod assembler;
+pub(crate) mod colours;
 pub(crate) mod environment;
 pub(crate) mod locale;
 pub(crate) mod location;

@@ -147,6 +147,8 @@ pub(crate) struct Context<'a> {
     pub(crate) run_path_directories: Vec<String>,
     /// Mapping of this step.
     pub(crate) mapping: PathMapping,
+    /// See [`crate::Frontends::with_unified_colours`].
+    pub(crate) unifies_colours: bool,
     /// True if files of the build may differ from their stored contents by [their root](crate::own_paths).
     has_own_paths: bool,
     rule: &'a Rule,
@@ -215,6 +217,7 @@ impl<'a> Context<'a> {
             has_source_beside_root: false,
             run_path_directories: Vec::new(),
             mapping: settings.map_paths.into(),
+            unifies_colours: false,
             has_own_paths: settings.map_paths,
             rule: &settings.rule,
             ignores_libraries: false,
@@ -240,9 +243,14 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Sets the method to find headers, and the paths that may change.
-    pub(crate) fn with(self, scanning: HeaderDiscovery, mapping: PathMapping) -> Self {
-        Self { scanning, mapping, has_own_paths: mapping.is_on(), ..self }
+    /// Sets the method to find headers, the paths that may change, and whether options for colours may.
+    pub(crate) fn with(
+        self,
+        scanning: HeaderDiscovery,
+        mapping: PathMapping,
+        unifies_colours: bool,
+    ) -> Self {
+        Self { scanning, mapping, unifies_colours, has_own_paths: mapping.is_on(), ..self }
     }
 
     /// Returns a prober that asks tools about themselves in the environment of this call.

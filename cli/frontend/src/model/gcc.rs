@@ -28,6 +28,7 @@ use rustix::fs::Access;
 
 use super::option_test::{self, OutputPlace};
 use super::{check_probe, check_temporary};
+use crate::call::colours::{self, Colours};
 use crate::call::environment::{ToolClass, environment, logical_directory};
 use crate::call::locale;
 use crate::call::location;
@@ -202,9 +203,14 @@ fn plan_with(
     // A driver that only assembles or links would warn that the option is unused.
     let diagnoses = call.sources.iter().any(|source| source.language != Language::Assembler);
     let records = call.records || kind == CompilerKind::Clang && call.precompiles;
+    let chosen = (context.unifies_colours && call.mode == Mode::Object)
+        .then(|| chosen_colours(&context, kind, &configured, &words))
+        .flatten();
     let colour = diagnoses
-        && !(call.colour || records || call.link_time)
+        && !(call.colour && chosen.is_none() || records || call.link_time)
         && has_colours(&context, &compiler)?;
+    let (wanted, options) = chosen.filter(|_| colour).unwrap_or((Colours::Auto, Vec::new()));
+    options.iter().rev().for_each(|at| drop(words.remove(*at)));
     let mut arguments = vec![name];
     arguments.extend(colour.then(|| super::COLOUR.to_owned()));
     arguments.extend(words);
@@ -224,7 +230,7 @@ fn plan_with(
     let mut planned = context.finish(Draft {
         arguments,
         environment,
-        strip_colour_unless_tty: colour,
+        strip_colour_unless_tty: colour && wanted != Colours::Always,
         diagnostics: kind.diagnostics(&call),
         description,
     })?;
@@ -244,6 +250,18 @@ fn plan_with(
         _ => 0,
     });
     Ok(planned)
+}
+
+/// Returns the choice of colours and its options among the words, if the caller can tell it from the call's own arguments.
+fn chosen_colours(
+    context: &Context<'_>,
+    kind: CompilerKind,
+    configured: &[String],
+    words: &[String],
+) -> Option<(Colours, Vec<usize>)> {
+    let choice = |words| colours::choice(words, kind == CompilerKind::Clang);
+    let (chosen, visible) = (choice(words)?, choice(&context.call.arguments)?.0);
+    (choice(configured)?.1.is_empty() && chosen.0 == visible).then_some(chosen)
 }
 
 /// Returns false for GCC before 4.9, which the SDKs of some microcontrollers still have.

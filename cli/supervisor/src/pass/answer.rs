@@ -576,5 +576,8 @@ fn text(program: &Path) -> String {
 fn wants_colour(call: &Call, streams: &CallerStreams) -> bool {
     let variable = |name: &str| call.environment.get(name).map(String::as_str);
     let terminal = variable("TERM").is_some_and(|term| term != "dumb");
-    streams.is_terminal && terminal && variable("GCC_COLORS") != Some("")
+    streams.is_terminal
+        && terminal
+        && variable("GCC_COLORS") != Some("")
+        && !mesh_frontend::refuses_colours(&call.arguments)
 }

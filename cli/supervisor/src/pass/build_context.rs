@@ -130,7 +130,7 @@ impl BuildContext {
             store,
             engine,
             workers: Workers::new(options.has_workers),
-            frontends: Frontends::new(settings).with_mapping(mapping),
+            frontends: Frontends::new(settings).with_mapping(mapping).with_unified_colours(),
             home: home.to_owned(),
             watched: options.watched.clone(),
             rule: Arc::clone(&options.rule),

@@ -93,6 +93,7 @@ impl SecondKey {
         spec.inputs.insert(AbsPath::root(), Input::tree(general));
         let step = Thunk::try_from(spec).ok().filter(|it| it.dependencies().is_empty())?;
         let mut spec = moved(step.spec(), |text| self.text(text))?;
+        let step = Thunk::try_from(spec.clone()).ok()?;
         if let Some((root, digest)) = &self.project {
             let is_own = |path: &AbsPath| {
                 let mut rests =
@@ -118,7 +119,8 @@ impl SecondKey {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     thunk: ThunkName,
-    /// Name of the thunk without its general libraries. If these are equal, so are the messages.
+    /// Name of the thunk without its general libraries and its build directory. If these are equal, so are the messages
+    /// that do not name that directory.
     step: ThunkName,
     toolchain: ValueName,
     build: Option<String>,
@@ -167,7 +169,7 @@ impl Origin {
 
     /// Decides whether this step uses the result of another one with the same key.
     pub fn verdict(&self, found: &Self, result: &Reduction, agreement: Agreement) -> Verdict {
-        // Messages quote sources, comments included, and the left out arguments give them their form.
+        // Messages quote sources, comments included, and macros.
         let is_silent = [result.stdout, result.stderr].iter().all(|it| it.digest().length == 0);
         let is_chosen = self.thunk.digest().sha256[0].is_multiple_of(SAMPLE_INTERVAL);
         match agreement {
@@ -184,6 +186,13 @@ impl Origin {
     /// Returns true if the outputs of another origin need [`Origin::convert`].
     pub fn has_other_build(&self, found: &Self) -> bool {
         self.build != found.build
+    }
+
+    /// Returns true if messages of this origin's step name its build directory, so that another one would get others.
+    pub fn is_named_in(&self, messages: &[u8]) -> bool {
+        let text = String::from_utf8_lossy(messages);
+        let name = self.build.as_ref().and_then(|it| it.strip_prefix(common_root()));
+        name.is_some_and(|name| replace_directory(&text, name, "", true) != text)
     }
 
     /// Converts an output that was made in the build directory of another origin. Returns `None` if it depends on that.
@@ -259,6 +268,10 @@ mod tests {
             let own = keyed("/build", header, toolchain, false).1;
             assert_eq!(own.verdict(&found, &result(&found, messages), agreement), wanted);
         }
+        let elsewhere = keyed("/out", "a1", "gcc1", false).1;
+        assert_eq!(elsewhere.verdict(&found, &result(&found, "warning"), Unknown), Verdict::Reuse);
+        assert!(found.is_named_in(b"/p/build/a.h:1: warning") && found.is_named_in(b"'/p/build'"));
+        assert!(!found.is_named_in(b"/p/builder.c:1: warning"));
         let verdict = |number: u32| {
             let own = keyed("/build", &format!("a{number}"), "gcc2", false).1;
             own.verdict(&found, &result(&found, ""), Confirmed)

@@ -43,6 +43,33 @@ fn comments_unused_macros_and_colours_are_no_reason_to_compile() {
 }
 
 #[test]
+fn a_compile_with_warnings_is_shared_between_colours_and_build_directories() {
+    let (user, checkouts) = (MeshHome::new(), Checkouts::new());
+    checkouts.write("p", [("a.c", "#include \"made.h\"\nint f(void) { int unused; return 0; }\n")]);
+    let source = checkouts.path("p").join("a.c");
+    for (directory, made, options, wanted) in [
+        ("ci", "", "-fno-diagnostics-color", (1, 0)),
+        ("ci", "", "-fdiagnostics-color=always", (0, 1)),
+        ("out", "", "-fdiagnostics-color=always", (0, 1)),
+        ("debug", "", "-fdiagnostics-color -fdiagnostics-color=never", (0, 1)),
+        // These messages name the directory.
+        ("ci", "#warning made\n", "", (1, 0)),
+        ("out", "#warning made\n", "", (1, 0)),
+    ] {
+        let files = [("build.ninja", ""), ("made.h", made)];
+        checkouts.write("p", files.map(|(name, text)| (format!("{directory}/{name}"), text)));
+        let call = format!("cd {directory} && gcc -Wall {options} -I$PWD -c {}", source.display());
+        let meshed = format!("mesh build -- sh -c '{call} 2> meshed'");
+        assert_eq!(checkouts.counts(&user, "p", &meshed), wanted, "{call}");
+        checkouts.said(
+            &user,
+            "p",
+            &format!("{call} 2> plain && test -s plain && cmp plain meshed"),
+        );
+    }
+}
+
+#[test]
 fn a_forgotten_result_does_not_return_by_its_second_key() {
     let (user, checkouts) = (MeshHome::new(), Checkouts::new());
     checkouts.build_units(&user, "p", 2);

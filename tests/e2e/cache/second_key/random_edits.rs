@@ -64,8 +64,18 @@ const OPTIONS: &[&str] = &[
     "-fsanitize=undefined",
     "-x c++ -g",
 ];
-const EXTRAS: &[&str] =
-    &["", "", "-DSPARE=1", "-D FLAG", "-DFLAG=2", "-DUSED=4", "-fdiagnostics-color=always"];
+const EXTRAS: &[&str] = &[
+    "",
+    "",
+    "-DSPARE=1",
+    "-D FLAG",
+    "-DFLAG=2",
+    "-DUSED=4",
+    "-fdiagnostics-color=always",
+    "-fno-diagnostics-color",
+    "-Wmissing-prototypes",
+    "-Wmissing-include-dirs -I$PWD/none",
+];
 const DIRECTORIES: &[&str] = &["build", "out", "build-of-another-length/debug"];
 
 /// Returns a text with the choices at its marks.

@@ -1,4 +1,4 @@
-//! Leaves comments, unused macros, colours and the build directory out of the second key of one compile of C or C++.
+//! Leaves comments, unused macros and the build directory out of the second key of one compile of C or C++.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,11 +17,6 @@ use crate::view::is_below;
 
 /// Size of all texts of a unit, in bytes, above which GCC may run out of positions, which comments use up too.
 const BYTES_MAX: u64 = 32 << 20;
-
-/// Options that only colour messages.
-const COLOURS: &str = "-fdiagnostics-color -fdiagnostics-color=always -fdiagnostics-color=auto \
-                       -fdiagnostics-color=never -fno-diagnostics-color";
-const COLOURS_OF_CLANG: &str = "-fansi-escape-codes -fcolor-diagnostics -fno-color-diagnostics";
 
 /// Beginnings of options with which a compiler reads or keeps more than the essence of its texts.
 const READING: &str = "-C -Xclang -Xpreprocessor -ansi -d -emit- -fborland -fcomment -fcoverage -fdebug-macro \
@@ -84,7 +79,7 @@ impl Unit {
         (bytes <= BYTES_MAX).then_some(())?;
         let texts = self.files.iter().map(|it| self.essence_of(it, cache, files));
         let texts = texts.collect::<Option<Vec<_>>>()?;
-        let options = Options::of(arguments, self.is_clang);
+        let options = Options::of(arguments);
         let mut uses = Uses::default();
         let predefined = self.predefined.stdout.as_bytes();
         let given =
@@ -103,7 +98,6 @@ impl Unit {
         let has_reading_word = READING_WORDS.split(' ').any(|it| uses.has(it.as_bytes()));
         // clang has a hash of each file in its debug information.
         let is_exact = is_read || self.is_clang && self.debugs || has_reading_word;
-        options.colours.iter().for_each(|at| key.omit(*at));
         for (places, text) in options.definitions.iter().filter(|_| !is_exact) {
             if matches!(&text.definitions[..], [one] if !uses.has(&one.name)) && !text.has_code {
                 places.clone().for_each(|at| key.omit(at));
@@ -204,16 +198,14 @@ fn reads_all(option: &str) -> bool {
 /// The arguments of a compile, by what a key can do with them.
 #[derive(Default)]
 struct Options<'a> {
-    colours: Vec<usize>,
     /// Positions of each `-D`, and its directive.
     definitions: Vec<(std::ops::Range<usize>, Arc<Essence>)>,
     others: Vec<&'a str>,
 }
 
 impl<'a> Options<'a> {
-    fn of(arguments: &'a [String], is_clang: bool) -> Self {
+    fn of(arguments: &'a [String]) -> Self {
         let (mut options, mut at) = (Self::default(), 1);
-        let colours = COLOURS.split(' ').chain(COLOURS_OF_CLANG.split(' ').filter(|_| is_clang));
         while let Some(word) = arguments.get(at) {
             let row = table::row(word);
             let is_separate = row.is_some_and(|((_, form, _), joined)| form.is_separate(joined));
@@ -227,7 +219,6 @@ impl<'a> Options<'a> {
                         .definitions
                         .push((places, Arc::new(Essence::of(text.as_bytes(), true))));
                 }
-                _ if colours.clone().any(|it| it == word) => options.colours.push(places.start),
                 _ => options.others.extend(arguments[places].iter().map(String::as_str)),
             }
         }
