@@ -35,6 +35,8 @@ struct Sweep {
     next: Option<u16>,
     /// Copies that are not read yet.
     left: u64,
+    /// Copies that could not be read.
+    unread: u64,
     /// Members that have not answered, and are not asked again.
     silent: BTreeSet<PeerId>,
     /// Results of steps that no other member has taken.
@@ -92,7 +94,7 @@ impl Sweeps {
         let days = self.machine.begin(now, &own, &others, is_leaving);
         let left = days.iter().map(|day| own.of(*day).copies).sum();
         let next = (!days.is_empty()).then_some(0);
-        self.running = Some(Sweep { days, next, left, silent, alone: BTreeSet::new() });
+        self.running = Some(Sweep { days, next, left, unread: 0, silent, alone: BTreeSet::new() });
     }
 
     /// Gives the replicator the next page of the sweep, with the members that have its results.
@@ -109,10 +111,19 @@ impl Sweeps {
                 .map(|next| (page, next))
         });
         let page;
-        (page, sweep.next) = match read.await {
-            Ok(Ok(read)) => read,
-            Ok(Err(error)) => return tracing::warn!(%error, "cannot read the copies"),
-            Err(_) => return,
+        (page, sweep.next) = match read
+            .await
+            .map_err(|it| it.to_string())
+            .and_then(|it| it.map_err(|it| it.to_string()))
+        {
+            Ok(read) => read,
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the copies");
+                // The next sweep has these days again.
+                sweep.days.iter().for_each(|day| self.machine.on_alone(*day));
+                sweep.unread = sweep.left;
+                return;
+            }
         };
         sweep.left = sweep.left.saturating_sub(page.len() as u64);
         let mut questions = BTreeMap::<PeerId, Vec<CopyId>>::new();
@@ -159,7 +170,7 @@ impl Sweeps {
             // A missing or damaged file costs one sweep.
             let _ = in_place(|| std::fs::write(self.store.root().join(CHECKED), bytes));
         }
-        Some(sweep.alone.len())
+        Some(sweep.alone.len() + sweep.unread as usize)
     }
 }
 
