@@ -10,6 +10,7 @@ mod precompiled;
 mod presence;
 mod second_key;
 mod seen_paths;
+mod upgrades;
 
 use std::fs;
 use std::path::PathBuf;
