@@ -51,6 +51,7 @@ pub use blob::stat_cache::NamedFile;
 pub use blob::{Incoming, ObjectReader, ReceiveResult};
 pub use build_error::{BuildError, ErrorKind};
 pub use memo::copies::{Builder, Copies};
+pub use memo::topics::Topic;
 pub use mesh_protocol::limits::SYNC_NAME;
 pub use store::Store;
 pub use store::error::{StoreError, is_disk_full};

@@ -6,13 +6,13 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use mesh_node::control::{Reply, Request, ask};
-use mesh_node::records::Users;
+use mesh_node::records::{forget_runs, forget_with_users};
 use mesh_protocol::limits;
 use mesh_protocol::name::{ObjectName, ThunkName};
 use mesh_protocol::wire::copies::RunMark;
 use mesh_recorder::Recorder;
 use mesh_runner::test;
-use mesh_store::Store;
+use mesh_store::{Store, Topic};
 
 use super::visit::TICKET_VARIABLE;
 use super::{counted, explain, members, request_node, status};
@@ -78,17 +78,15 @@ fn forget_steps(
     meant: &str,
 ) -> Result<(), CliError> {
     let mut queue = vec![thunk];
-    let users = Users::of(store, |known, content| {
-        if content.spec().outputs.values().any(|output| Some(output.path.as_str()) == file) {
-            queue.push(known);
-        }
-    })?;
+    if let Some(file) = file {
+        queue.extend(Topic::Output(file).thunks_in(store)?);
+    }
     let made = queue.iter().filter_map(|thunk| RunMark::of(&store.find_recorded(*thunk).ok()??));
     let runs = BTreeSet::from_iter(made);
     // A second key would lead to the same run under the name of its relocated variant.
-    mesh_node::records::forget_runs(store, &runs)?;
+    forget_runs(store, &runs)?;
     let runs = runs.into_iter().take(limits::WITHDRAWN_KEPT).collect();
-    let forgotten = users.forget(store, queue)?;
+    let forgotten = forget_with_users(store, queue)?;
     withdraw(runs)?;
     stderr::write_line(format_args!(
         "mesh: forgot {meant} ({}); the next build makes it again",

@@ -171,7 +171,7 @@ impl Store {
         let pinned = self.reachable(self.pins()?.into_keys().collect())?;
         let pinned = std::collections::HashSet::<_>::from_iter(pinned.into_iter().map(key_of));
         let is_removed = |it: &Entry| {
-            it.table == Table::Reductions
+            matches!(it.table, Table::Reductions | Table::Topics)
                 && !it.is_revocation()
                 && !it.key.first_chunk().is_some_and(|key| pinned.contains(key))
         };

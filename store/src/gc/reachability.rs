@@ -70,8 +70,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns a thunk without marking it as used, for callers that go through all. `None` if it is missing or damaged.
-    pub fn peek_thunk(&self, name: ThunkName) -> Option<Thunk> {
+    /// Returns a thunk without marking it as used. `None` if it is missing or damaged.
+    pub(crate) fn peek_thunk(&self, name: ThunkName) -> Option<Thunk> {
         let mut options = fs::OpenOptions::new();
         options.read(true).custom_flags(libc::O_NOATIME | libc::O_NONBLOCK | libc::O_NOFOLLOW);
         let mut bytes = Vec::new();

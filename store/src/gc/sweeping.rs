@@ -60,9 +60,18 @@ pub(super) fn sweep_memo(store: &Store, quota_bytes: u64) -> Result<(), StoreErr
     store.copies().retain(|it| it.expires_s() > now_s && is_whole(&it.reduction))?;
     let (is_known, is_earlier) = (known.sorted(), earlier.sorted());
     inner.memo.retain(Table::Builders, &mut |it| Ok(is_known(&it.key) || !is_earlier(&it.key)))?;
-    inner.memo.retain(Table::Unattested, &mut |it| {
-        Ok(is_known(&it.key) || !inner.memo.find(Table::Reductions, &it.key)?.is_empty())
-    })?;
+    for table in [Table::Unattested, Table::Topics] {
+        inner.memo.retain(table, &mut |it| {
+            let is_new = || {
+                Ok(inner
+                    .memo
+                    .find(Table::Reductions, &it.key)?
+                    .iter()
+                    .any(|it| !it.is_revocation()))
+            };
+            if is_known(&it.key) { Ok(true) } else { is_new() }
+        })?;
+    }
     for table in Table::ALL {
         inner.memo.for_each(table, &mut |entry| {
             live_bytes += entry.bytes();

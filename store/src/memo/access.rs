@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::index::{Index, IndexError, IndexFiles, Query};
 use super::log::{Log, LogEvent, Position, Sink};
 use super::remote::{Client, Server};
-use super::tables::change_of;
+use super::tables::changes_of;
 use crate::store::error::StoreError;
 use crate::store::layout::Layout;
 use crate::store::notice::{Notice, Notices, RebuildReason};
@@ -211,7 +211,7 @@ impl Access {
                 applied = match event {
                     LogEvent::Reset => index.clear(),
                     LogEvent::Record(location, record) => {
-                        change_of(location, &record).map_or(Ok(()), |it| index.apply(&it))
+                        changes_of(location, &record).iter().try_for_each(|it| index.apply(it))
                     }
                 };
             }

@@ -11,6 +11,7 @@ pub(crate) mod log;
 pub(crate) mod recorded;
 mod remote;
 pub(crate) mod tables;
+pub(crate) mod topics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -19,6 +19,9 @@ const LOCATION_BYTES: usize = 12;
 /// Maximum size of a key, and of a head.
 const PART_BYTES_MAX: usize = 64;
 
+/// Size of the hash of a topic.
+pub(crate) const TOPIC_BYTES: usize = 8;
+
 /// Head of a revocation in [`Table::Reductions`].
 pub(crate) const REVOCATION: &[u8] = &[0];
 
@@ -38,20 +41,31 @@ pub(crate) enum Table {
     Builders = b'b',
     /// Runs whose results no longer count.
     Withdrawals = b'w',
+    /// The [topics](super::topics) of each reduction.
+    Topics = b't',
+    /// The same records, by each of their topics and their thunk.
+    ByTopic = b'T',
+    /// The reductions whose topics have not followed them yet.
+    Unfiled = b'U',
 }
 
 impl Table {
-    pub(crate) const ALL: [Self; 6] = [
+    /// The tables with records of their own. The others list some of these again.
+    pub(crate) const ALL: [Self; 7] = [
         Self::Reductions,
         Self::Pins,
         Self::Copies,
         Self::Unattested,
         Self::Builders,
         Self::Withdrawals,
+        Self::Topics,
     ];
 
     pub(crate) fn of_code(code: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|table| *table as u8 == code)
+        Self::ALL
+            .into_iter()
+            .chain([Self::ByTopic, Self::Unfiled])
+            .find(|table| *table as u8 == code)
     }
 }
 
@@ -89,7 +103,29 @@ pub(super) struct Change {
     pub(super) value: Vec<u8>,
 }
 
-pub(super) fn change_of(location: Location, record: &Record<'_>) -> Option<Change> {
+/// Returns all changes that a record makes.
+pub(super) fn changes_of(location: Location, record: &Record<'_>) -> Vec<Change> {
+    let Some(own) = change_of(location, record) else { return Vec::new() };
+    let unfiled = |value| Change { table: Table::Unfiled, key: own.key.clone(), value };
+    let mut changes = match (own.table, record.kind) {
+        (Table::Reductions, Some(Kind::Reduction)) => vec![unfiled(own.value.clone())],
+        (Table::Reductions, _) => vec![unfiled(Vec::new())],
+        (Table::Topics, Some(Kind::Entry)) => {
+            let topics =
+                parts_of(record.body).map_or(&[][..], |it| it[2]).chunks_exact(TOPIC_BYTES);
+            let keys =
+                topics.map(|it| it.iter().chain(&own.key).take(2 * TOPIC_BYTES).copied().collect());
+            let listed =
+                keys.map(|key| Change { table: Table::ByTopic, key, value: own.value.clone() });
+            listed.chain([unfiled(Vec::new())]).collect()
+        }
+        _ => Vec::new(),
+    };
+    changes.push(own);
+    changes
+}
+
+fn change_of(location: Location, record: &Record<'_>) -> Option<Change> {
     let value = |head: &[u8]| {
         [&location.offset.to_le_bytes()[..], &location.bytes.to_le_bytes(), head].concat()
     };

@@ -326,7 +326,9 @@ impl Store {
     pub fn record(&self, reduction: &Reduction) -> Result<(), StoreError> {
         let bytes =
             reduction.encode().map_err(|source| StoreError::form(reduction.thunk, source))?;
-        self.append(Kind::Reduction, reduction.thunk.digest(), &bytes)
+        self.append(Kind::Reduction, reduction.thunk.digest(), &bytes)?;
+        crate::memo::topics::file(self, reduction);
+        Ok(())
     }
 
     /// Returns true if the last reduction of a thunk was revoked, so that the thunk has to run again even if

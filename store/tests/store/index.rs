@@ -1,6 +1,7 @@
 //! Processes that share one index.
 
 use mesh_protocol::random::Random;
+use mesh_store::Topic;
 
 use super::*;
 
@@ -37,6 +38,7 @@ fn neither_the_next_owner_nor_another_process_reads_the_log() {
         assert!(store.find_reduction(thunk(7)).unwrap().is_some());
         assert!(store.find_reduction(thunk(20_000)).unwrap().is_none());
         store.record(&result).unwrap();
+        assert!(Topic::Output("/p/a.o").thunks_in(&store).unwrap().is_empty());
         read_bytes() - before
     };
     assert!(cost() < log_bytes / 100);

@@ -3,6 +3,7 @@
 
 mod crashes;
 mod index;
+mod topics;
 mod year;
 
 use std::collections::{BTreeMap, BTreeSet};

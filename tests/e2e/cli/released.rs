@@ -7,6 +7,7 @@ use std::process::Command;
 
 use mesh_node::net::membership::Membership;
 use mesh_protocol::name::Digest;
+use mesh_protocol::wire::copies::RunMark;
 use mesh_tests::{MeshHome, Network, NodeProcess, Project, binary, finished, is_installed, skip};
 use serde_json::{Value, json};
 
@@ -57,6 +58,14 @@ fn check_store_and_settings(version: &str) {
     assert_eq!(mesh.ok(["cat", &forced.ok()]), "file");
     assert_eq!(json_of(&mesh, &format!("log {thunk}"))["stdout"], "hello\n");
     assert_eq!(json_of(&mesh, "stats")["tools"]["link"]["run"], 1);
+
+    let store =
+        mesh_store::Store::open(mesh_store::StoreOptions::new(mesh.home().join("store"))).unwrap();
+    let name = thunk.parse().unwrap();
+    let run = RunMark::of(&store.find_recorded(name).unwrap().unwrap()).unwrap();
+    // The first search files the results, and the second one finds them in the index.
+    assert!((0..2).all(|_| mesh_store::Topic::Run(run).thunks_in(&store).unwrap().contains(&name)));
+    drop(store);
 
     let settings = &json_of(&mesh, "config check")["settings"];
     for (key, value) in [

@@ -42,7 +42,7 @@ use tokio::time::Instant;
 pub use self::cache_use::{STATISTICS_BYTES, STATISTICS_FILE};
 pub(crate) use self::sender::serve;
 use self::withdrawals::Withdrawals;
-pub use self::withdrawals::{Users, forget_runs};
+pub use self::withdrawals::{forget_runs, forget_with_users};
 use super::client::RecordsClient;
 use super::own_records::has;
 use super::{Records, RecordsState};

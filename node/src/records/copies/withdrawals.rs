@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::thunk::{Reduction, Thunk};
+use mesh_protocol::thunk::Reduction;
 use mesh_protocol::wire::admission::Cohort;
 use mesh_protocol::wire::copies::RunMark;
-use mesh_store::{Builder, Store, StoreError, files};
+use mesh_store::{Builder, Store, StoreError, Topic, files};
 
 use crate::leasing::peer_of;
 use crate::net::membership::now_s;
@@ -60,46 +60,24 @@ impl Withdrawals {
 
 /// Revokes the results of these runs in a memo, under all their names.
 pub fn forget_runs(store: &Store, runs: &BTreeSet<RunMark>) -> Result<(), StoreError> {
-    let mut thunks = Vec::new();
-    store.for_each_reduction(&mut |it| {
-        thunks.extend(RunMark::of(&it).filter(|run| runs.contains(run)).map(|_| it.thunk));
-    })?;
-    thunks.into_iter().try_for_each(|thunk| store.forget(thunk))
+    for run in runs {
+        Topic::Run(*run).thunks_in(store)?.into_iter().try_for_each(|thunk| store.forget(thunk))?;
+    }
+    Ok(())
 }
 
-/// The thunks with results that name the outputs of other thunks, by these.
-#[derive(Default)]
-pub struct Users(BTreeMap<ThunkName, Vec<ThunkName>>);
-
-impl Users {
-    /// Reads all thunks that have a result, and also passes them to `take`. One that is not in the store cannot be
-    /// compared. A build would only use it by its name.
-    pub fn of(store: &Store, mut take: impl FnMut(ThunkName, &Thunk)) -> Result<Self, StoreError> {
-        let mut users = Self::default();
-        store.for_each_reduction(&mut |result| {
-            let Some(thunk) = store.peek_thunk(result.thunk) else { return };
-            take(result.thunk, &thunk);
-            for output in thunk.dependencies() {
-                users.0.entry(output.thunk).or_default().push(result.thunk);
-            }
-        })?;
-        Ok(users)
-    }
-
-    /// Revokes the results of these thunks, and of all that were made from them. Returns their number.
-    pub fn forget(mut self, store: &Store, thunks: Vec<ThunkName>) -> Result<usize, StoreError> {
-        let (mut queue, mut seen, mut order) =
-            (VecDeque::from(thunks), BTreeSet::new(), Vec::new());
-        while let Some(next) = queue.pop_front() {
-            if seen.insert(next) {
-                order.push(next);
-                queue.extend(self.0.remove(&next).into_iter().flatten());
-            }
+/// Revokes the results of these thunks, and of all that name their outputs. Returns their number.
+pub fn forget_with_users(store: &Store, thunks: Vec<ThunkName>) -> Result<usize, StoreError> {
+    let (mut queue, mut seen, mut order) = (VecDeque::from(thunks), BTreeSet::new(), Vec::new());
+    while let Some(next) = queue.pop_front() {
+        if seen.insert(next) {
+            order.push(next);
+            queue.extend(Topic::Input(next).thunks_in(store)?);
         }
-        // The users first, so that another attempt finds them again after a kill.
-        order.iter().rev().try_for_each(|thunk| store.forget(*thunk))?;
-        Ok(order.len())
     }
+    // The users first, so that another attempt finds them again after a kill.
+    order.iter().rev().try_for_each(|thunk| store.forget(*thunk))?;
+    Ok(order.len())
 }
 
 /// Removes the results of revoked members and tickets, now and after each revocation. Runs until it is dropped.
@@ -140,7 +118,7 @@ fn sweep(store: &Store, swarm: &SwarmHandle) -> Result<(), StoreError> {
         }
     })?;
     if !void.is_empty() {
-        let count = Users::of(store, |_, _| ())?.forget(store, void)?;
+        let count = forget_with_users(store, void)?;
         tracing::info!(count, "removed the results of revoked members");
     }
     store.copies().retain(|it| {

@@ -28,7 +28,7 @@ use crate::store::notice::Notices;
 /// Key of the position in the log that the database reflects, and of its summary.
 const STATE: &[u8] = b"\0";
 
-/// Size of the changes at which they move to the database, in bytes: about a thousand records.
+/// Size of the changes at which they move to the database, in bytes: a few hundred results.
 const CHANGES_BYTES: usize = 32 * 1024;
 
 /// The same while many records are read. Each move may write every bucket.
@@ -124,6 +124,9 @@ impl Index {
         for (name, changes) in std::mem::take(&mut self.changes) {
             let before = database.get(&name)?.unwrap_or_default();
             let after = bucket::merge(&before, &changes);
+            if after == before {
+                continue;
+            }
             recount(&mut self.summary, name, &before, &after);
             database.set(&name, &after)?;
             self.written_bytes += after.len();
