@@ -241,10 +241,11 @@ const COPIES: [(&str, Damage, Outcome); 9] = [
     ),
 ];
 
-/// The reduction is the last record, and longer than this.
-const LAST: i64 = 20;
+/// Distance of a byte of the reduction from the end of the log. Only its topics follow it.
+const LAST: i64 = 120;
 
-const RECORDS: [(&str, Damage, Outcome); 23] = [
+const RECORDS: [(&str, Damage, Outcome); 24] = [
+    ("the log ends in the topics of a result", |at| resize(&at.at("log"), -20), Whole),
     ("the log ends in a record", |at| resize(&at.at("log"), -LAST), NoResult),
     (
         "the log has another byte",

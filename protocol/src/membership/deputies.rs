@@ -21,11 +21,19 @@ impl IssuedTicket {
     }
 }
 
-impl<K: SigningKey> Registry<K> {
+/// The part of a registry that concerns the tickets which admins share.
+pub struct Deputies<'a, K>(&'a mut Registry<K>);
+
+impl<'a, K: SigningKey> Deputies<'a, K> {
+    /// Returns that of this registry.
+    pub fn of(registry: &'a mut Registry<K>) -> Self {
+        Self(registry)
+    }
+
     /// Returns the tickets of this node for its deputies; `None` if it has none.
     pub fn shared_tickets(&self, now_s: u64) -> Option<SharedTickets> {
-        let all = self.state.issued.values();
-        let own = all.filter(|it| it.issuer() == Some(self.own) && it.expires_s > now_s);
+        let all = self.0.state.issued.values();
+        let own = all.filter(|it| it.issuer() == Some(self.0.own) && it.expires_s > now_s);
         let shared = own.map(|&IssuedTicket { secret, roles, uses_left, expires_s, .. }| {
             SharedTicket { secret, roles, uses_left, expires_s }
         });
@@ -39,26 +47,29 @@ impl<K: SigningKey> Registry<K> {
         tickets: &SharedTickets,
         now_s: u64,
     ) -> Option<UsesLeft> {
-        self.roles(issuer, now_s).filter(|it| it.include(Roles::ADMIN) && self.is_admin(now_s))?;
-        let certificate = self.member(issuer)?.certificate.clone();
-        self.state.issued.retain(|_, it| it.expires_s > now_s || it.issuer().is_none());
+        self.0
+            .roles(issuer, now_s)
+            .filter(|it| it.include(Roles::ADMIN) && self.0.is_admin(now_s))?;
+        let certificate = self.0.member(issuer)?.certificate.clone();
+        self.0.state.issued.retain(|_, it| it.expires_s > now_s || it.issuer().is_none());
         let mut answer = Vec::new();
         for &SharedTicket { secret, roles, uses_left, expires_s } in &tickets.0 {
             let ticket = secret.id();
-            let is_revoked = self.is_revoked(ticket.as_closing())
-                || self.is_revoked(Cohort::of_ticket(ticket).as_peer());
+            let is_revoked = self.0.is_revoked(ticket.as_closing())
+                || self.0.is_revoked(Cohort::of_ticket(ticket).as_peer());
             // The other half is for this node's own.
-            let has_room = self.state.issued.len() < limits::TICKETS_KEPT / 2;
+            let has_room = self.0.state.issued.len() < limits::TICKETS_KEPT / 2;
             if has_room
-                && !self.state.issued.contains_key(&ticket)
+                && !self.0.state.issued.contains_key(&ticket)
                 && expires_s > now_s
                 && Ticket::is_for_jobs(roles, 2)
             {
                 let redeemed = [(issuer, certificate.clone())].into();
-                self.state
+                self.0
+                    .state
                     .issued
                     .insert(ticket, IssuedTicket { secret, roles, uses_left, expires_s, redeemed });
-                self.changes.state = true;
+                self.0.changes.state = true;
             }
             answer.extend(
                 self.limit_uses(ticket, if is_revoked { 0 } else { uses_left })
@@ -75,17 +86,17 @@ impl<K: SigningKey> Registry<K> {
 
     /// Returns the uses that are left.
     fn limit_uses(&mut self, ticket: TicketId, uses: u32) -> Option<u32> {
-        let issued = self.state.issued.get_mut(&ticket)?;
-        self.changes.state |= uses < issued.uses_left;
+        let issued = self.0.state.issued.get_mut(&ticket)?;
+        self.0.changes.state |= uses < issued.uses_left;
         issued.uses_left = issued.uses_left.min(uses);
         Some(issued.uses_left)
     }
 
     /// Returns true if another admin may have a ticket of this node. Its [closing](TicketId::as_closing) then has to be
     /// revoked, which all members pass on.
-    pub fn has_deputies_for(&self, ticket: TicketId) -> bool {
-        let mut others = self.members().chain(self.absent());
-        self.state.issued.get(&ticket).is_some_and(|it| it.issuer().is_some())
+    pub fn exist_for(&self, ticket: TicketId) -> bool {
+        let mut others = self.0.members().chain(self.0.absent());
+        self.0.state.issued.get(&ticket).is_some_and(|it| it.issuer().is_some())
             && others.any(|(_, it)| it.certificate.member.grant.roles.include(Roles::ADMIN))
     }
 }
@@ -110,8 +121,9 @@ mod tests {
     }
 
     fn meet(issuer: &mut Node, deputy: &mut Node) {
-        let tickets = issuer.shared_tickets(day(1)).unwrap();
-        issuer.on_uses_left(&deputy.deputise(issuer.own(), &tickets, day(1)).unwrap());
+        let tickets = Deputies::of(issuer).shared_tickets(day(1)).unwrap();
+        let answer = Deputies::of(deputy).deputise(issuer.own(), &tickets, day(1)).unwrap();
+        Deputies::of(issuer).on_uses_left(&answer);
     }
 
     fn job(admin: &mut Node, ticket: TicketId, number: u16) -> Result<(), Refusal> {

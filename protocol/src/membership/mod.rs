@@ -40,6 +40,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use thiserror::Error;
 
+pub use self::deputies::Deputies;
 pub use self::exclusion::RevokedBy;
 pub use self::members::Member;
 pub use self::renewal::RenewalTimer;

@@ -31,6 +31,8 @@ use sha2::{Digest as _, Sha256};
 use crate::limits;
 use crate::name::{Digest, ThunkName};
 use crate::peer::PeerId;
+use crate::relocation::is_second_key;
+use crate::wire::copies::CopyId;
 use crate::wire::records::RecordKey;
 
 /// Returns the content of an object's *marker*. A node that stores and publishes the marker can be
@@ -51,6 +53,13 @@ pub fn name_of_results(key: Digest) -> ThunkName {
 /// Returns true for a [`name_of_results`], of which each member has a reduction of its own.
 pub fn is_name_of_results(name: ThunkName) -> bool {
     name.digest().length == 1
+}
+
+impl CopyId {
+    /// Returns false for an entry that only accompanies results, such as a second key.
+    pub fn is_of_step(&self) -> bool {
+        !is_name_of_results(self.thunk) && !is_second_key(self.thunk)
+    }
 }
 
 /// Key of a Kademlia query: the hash in a record's key.

@@ -2,8 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::summaries::Day;
-
 /// The main difference between a step that had to run and the nearest step of another member. The first is the gravest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -46,8 +44,8 @@ pub struct CacheUse {
     pub misses: [u64; 5],
     /// Calls that could not be cached.
     pub uncacheable: u64,
-    /// Day of the oldest copy.
-    pub first_day: Option<Day>,
+    /// Day of the oldest copy, since 1970.
+    pub first_day: Option<u32>,
 }
 
 impl CacheUse {

@@ -18,8 +18,6 @@ use super::cache_use::CacheUse;
 use super::copies::CopyId;
 use crate::codec::{self, CodecError, Format, Message};
 use crate::limits;
-use crate::records::is_name_of_results;
-use crate::relocation::is_second_key;
 
 /// Description of a message that breaks a rule.
 const BROKEN: &str = "the message breaks the rules of summaries";
@@ -44,11 +42,6 @@ impl CopyId {
         let (thunk, mut brief) = (self.thunk.digest().sha256, self.fingerprint().to_le_bytes());
         brief[..Self::THUNK_BYTES].copy_from_slice(&thunk[..Self::THUNK_BYTES]);
         brief
-    }
-
-    /// Returns false for an entry that only accompanies results, such as a second key.
-    pub fn is_of_step(&self) -> bool {
-        !is_name_of_results(self.thunk) && !is_second_key(self.thunk)
     }
 
     /// Returns a hash of it.

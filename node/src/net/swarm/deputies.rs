@@ -1,5 +1,6 @@
 //! The part of the membership that admins share with their deputies.
 
+use mesh_protocol::membership::Deputies;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::admission::{SharedTickets, UsesLeft};
 
@@ -8,17 +9,17 @@ use crate::net::membership::now_s;
 
 impl SwarmHandle {
     pub(crate) fn shared_tickets(&self) -> Option<SharedTickets> {
-        self.membership.lock().shared_tickets(now_s())
+        Deputies::of(&mut self.membership.lock()).shared_tickets(now_s())
     }
 
     pub(crate) fn on_uses_left(&self, answer: &UsesLeft) {
-        self.membership.lock().on_uses_left(answer);
+        Deputies::of(&mut self.membership.lock()).on_uses_left(answer);
         self.membership.save_in_background();
     }
 
     /// Returns `None` unless both nodes are admins.
     pub(crate) fn deputise(&self, issuer: PeerId, tickets: &SharedTickets) -> Option<UsesLeft> {
-        let answer = self.membership.lock().deputise(issuer, tickets, now_s());
+        let answer = Deputies::of(&mut self.membership.lock()).deputise(issuer, tickets, now_s());
         self.membership.save_in_background();
         answer
     }

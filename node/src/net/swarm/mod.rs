@@ -463,7 +463,8 @@ impl SwarmHandle {
 
     /// Invalidates a ticket.
     pub async fn withdraw(&self, ticket: TicketId) -> Result<(), MembershipError> {
-        let has_deputies = self.membership.lock().has_deputies_for(ticket);
+        let has_deputies =
+            mesh_protocol::membership::Deputies::of(&mut self.membership.lock()).exist_for(ticket);
         if has_deputies {
             self.revoke(ticket.as_closing()).await?;
         }

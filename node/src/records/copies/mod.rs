@@ -128,7 +128,7 @@ struct News {
     held: Vec<(CopyId, u64, Readers)>,
     /// True if there were more of them than the replicator takes.
     has_overflowed: bool,
-    /// True if somebody waits for a handover that has not begun.
+    /// True if a command waits for a handover that has not begun.
     wants_hand_over: bool,
     /// Members that have connected.
     newcomers: BTreeSet<PeerId>,

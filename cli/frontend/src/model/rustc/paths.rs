@@ -8,10 +8,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use mesh_protocol::relocation::Relocation;
+use proc_macro2::{TokenStream, TokenTree};
 use serde::{Deserialize, Serialize};
 
 use super::expansion::Reads;
-use super::tokens;
 use crate::call::rustc::{Arguments, Product};
 use crate::context::Context;
 use crate::own_paths::{self, neutral_root};
@@ -37,9 +37,34 @@ impl Sights {
         Self {
             root: context.view.root().is_some_and(|root| texts().any(|it| it.contains(root))),
             installation: texts().any(|it| context.view.installations().are_in(it)),
-            caller: tokens::may_have_segment(code, "caller"),
+            caller: may_ask_for_caller(code),
         }
     }
+}
+
+/// Returns false if code has `::caller` only in comments and literals.
+fn may_ask_for_caller(code: &str) -> bool {
+    if !code.contains("::caller") {
+        return false;
+    }
+    let Ok(tokens) = code.parse::<TokenStream>() else { return true };
+    let mut waiting = vec![tokens];
+    while let Some(tokens) = waiting.pop() {
+        let mut colons = 0;
+        for token in tokens {
+            match &token {
+                TokenTree::Ident(name) if colons >= 2 && name == "caller" => return true,
+                TokenTree::Group(group) => waiting.push(group.stream()),
+                _ => {}
+            }
+            colons = if matches!(token, TokenTree::Punct(it) if it.as_char() == ':') {
+                colons + 1
+            } else {
+                0
+            };
+        }
+    }
+    false
 }
 
 fn is_of_word(character: char) -> bool {
@@ -187,7 +212,7 @@ mod tests {
 
     #[test]
     fn only_code_asks_for_its_caller() {
-        let asks = |code| tokens::may_have_segment(code, "caller");
+        let asks = may_ask_for_caller;
         assert!(asks("fn f() { g(Location::caller()) }") && asks("fn f() { \"::caller"));
         assert!(!asks("/// Location::caller()\nfn f() { g(\"Location::caller()\", a::callers) }"));
     }

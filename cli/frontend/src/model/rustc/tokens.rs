@@ -57,29 +57,6 @@ pub(super) fn reads(
         .then_some(reads)
 }
 
-/// Returns false if a text has no path with this later segment, outside of its comments and literals.
-pub(super) fn may_have_segment(text: &str, segment: &str) -> bool {
-    if !text.contains(&format!("::{segment}")) {
-        return false;
-    }
-    let Some(tokens) = tokens_of(text) else { return true };
-    let mut waiting = vec![tokens];
-    while let Some(tokens) = waiting.pop() {
-        for (at, token) in tokens.iter().enumerate() {
-            match token {
-                TokenTree::Group(group) => waiting.push(group.stream().into_iter().collect()),
-                TokenTree::Ident(name) if name == segment && at >= 2 => {
-                    if tokens[at - 2..at].iter().all(|it| is_sign(Some(it), ':')) {
-                        return true;
-                    }
-                }
-                _ => {}
-            }
-        }
-    }
-    false
-}
-
 fn tokens_of(text: &str) -> Option<Vec<TokenTree>> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     // rustc skips a first line with an interpreter, whatever quotes it has.
