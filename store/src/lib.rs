@@ -39,6 +39,7 @@ mod fault;
 #[path = "fault/tests.rs"]
 mod fault_tests;
 pub mod gc;
+mod hashes;
 mod memo;
 pub mod privacy;
 pub mod record_store;

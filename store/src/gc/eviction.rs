@@ -12,11 +12,9 @@ use crate::Store;
 use crate::durability::recovery::for_each_object;
 use crate::gc::free_space::FreeSpace;
 use crate::gc::session::{self, Live, StoreSession};
-use crate::gc::{overhead, sweeping, tree_size};
-use crate::memo::Entry;
-use crate::memo::tables::{Table, key_of};
+use crate::gc::{overhead, tree_size};
 use crate::store::error::{Context, StoreError};
-use crate::store::layout;
+use crate::store::layout::{self, Layout};
 use crate::sys;
 use crate::sys::lock::FileLock;
 
@@ -108,12 +106,12 @@ impl Store {
         let live = session::find_live_sessions(&inner.layout, exact)?;
         let pins = self.pins()?.into_keys().collect();
         let kept = self.reachable(pins)?;
-        let trees = self.trees()?;
+        let trees = trees_in(&inner.layout)?;
         let is_held = |it: &GcCandidate| {
             it.used >= live.oldest || it.digest.is_some_and(|digest| kept.contains(&digest))
         };
         let mut report = GcReport::default();
-        self.for_each_candidate(&trees, &mut |candidate| {
+        for_each_candidate(&inner.layout, &trees, &mut |candidate| {
             report.kept += 1;
             report.kept_bytes += candidate.bytes;
             report.held_bytes += if is_held(&candidate) { candidate.bytes } else { 0 };
@@ -124,7 +122,7 @@ impl Store {
         let mut last = None;
         while let Some(worth) = worth.as_ref().filter(|_| report.kept_bytes > bytes_max) {
             let mut batch = BinaryHeap::new();
-            self.for_each_candidate(&trees, &mut |mut candidate| {
+            for_each_candidate(&inner.layout, &trees, &mut |mut candidate| {
                 candidate.rank = worth.last_use(candidate.digest, candidate.used);
                 if !is_held(&candidate) && last.as_ref().is_none_or(|it| *it < candidate) {
                     batch.push(candidate);
@@ -156,7 +154,7 @@ impl Store {
             report.leftovers = self.sweep_leftovers(&live)?;
             self.note_usage(report.kept_bytes, added_before)?;
             if report.removed > 0 {
-                sweeping::sweep_memo(self, quota_bytes)?;
+                inner.memo.sweep(self, quota_bytes)?;
                 self.sweep_marks()?;
                 self.remove_large_caches(quota_bytes)?;
                 overhead::measure(&inner.layout);
@@ -169,21 +167,7 @@ impl Store {
     /// `dry_run`, removes nothing.
     pub fn clear_memo(&self, dry_run: bool) -> Result<u64, StoreError> {
         let pinned = self.reachable(self.pins()?.into_keys().collect())?;
-        let pinned = std::collections::HashSet::<_>::from_iter(pinned.into_iter().map(key_of));
-        let is_removed = |it: &Entry| {
-            matches!(it.table, Table::Reductions | Table::Topics)
-                && !it.is_revocation()
-                && !it.key.first_chunk().is_some_and(|key| pinned.contains(key))
-        };
-        let mut removed = 0;
-        self.inner().memo.for_each(Table::Reductions, &mut |entry| {
-            removed += u64::from(is_removed(entry));
-            Ok(())
-        })?;
-        if removed > 0 && !dry_run {
-            self.inner().memo.compact(&|it| !is_removed(it))?;
-        }
-        removed += self.inner().recorded.count();
+        let removed = self.inner().memo.clear(pinned, dry_run)? + self.inner().recorded.count();
         if !dry_run {
             self.inner().recorded.retain(|_| false);
         }
@@ -213,49 +197,6 @@ impl Store {
             }
         }
         Ok(())
-    }
-
-    /// Calls `take` with everything that takes space.
-    fn for_each_candidate(
-        &self,
-        (trees, linked): &(Vec<GcCandidate>, HashMap<u64, SystemTime>),
-        take: &mut dyn FnMut(GcCandidate),
-    ) -> Result<(), StoreError> {
-        trees.iter().cloned().for_each(&mut *take);
-        for top in ["blobs", "exec"] {
-            for_each_object(
-                &self.inner().layout.path(top),
-                None,
-                &mut |prefix, path, metadata| {
-                    let rest = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-                    let (inode, own) = (metadata.ino(), sys::access_time(metadata));
-                    let used = linked.get(&inode).map_or(own, |it| own.max(*it));
-                    let (digest, bytes) =
-                        (layout::digest_of_entry(prefix, rest), sys::disk_bytes(metadata));
-                    take(GcCandidate { rank: used, path: path.to_owned(), digest, bytes, used });
-                    Ok(())
-                },
-            )?;
-        }
-        Ok(())
-    }
-
-    /// Returns the materialised trees, and the inodes linked into them with the time of last use.
-    fn trees(&self) -> Result<(Vec<GcCandidate>, HashMap<u64, SystemTime>), StoreError> {
-        let trees = self.inner().layout.path("trees");
-        let (mut candidates, mut linked) = (Vec::new(), HashMap::new());
-        for entry in fs::read_dir(&trees).with_path("list", &trees)? {
-            let path = entry.with_path("list", &trees)?.path();
-            let Ok(metadata) = fs::symlink_metadata(&path) else { continue };
-            // Without a digest, because a pinned tree can be created again from its objects.
-            let used = sys::access_time(&metadata);
-            let bytes = tree_size::measure(&path, &mut |inode| {
-                let entry = linked.entry(inode).or_insert(used);
-                *entry = used.max(*entry);
-            })?;
-            candidates.push(GcCandidate { rank: used, path, digest: None, bytes, used });
-        }
-        Ok((candidates, linked))
     }
 
     /// Removes an object, unless it has been used since it was chosen. Returns true if it was
@@ -292,4 +233,43 @@ impl Store {
         }
         Ok(removed)
     }
+}
+
+/// Calls `take` with everything that takes space.
+fn for_each_candidate(
+    layout: &Layout,
+    (trees, linked): &(Vec<GcCandidate>, HashMap<u64, SystemTime>),
+    take: &mut dyn FnMut(GcCandidate),
+) -> Result<(), StoreError> {
+    trees.iter().cloned().for_each(&mut *take);
+    for top in ["blobs", "exec"] {
+        for_each_object(&layout.path(top), None, &mut |prefix, path, metadata| {
+            let rest = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+            let (inode, own) = (metadata.ino(), sys::access_time(metadata));
+            let used = linked.get(&inode).map_or(own, |it| own.max(*it));
+            let (digest, bytes) =
+                (layout::digest_of_entry(prefix, rest), sys::disk_bytes(metadata));
+            take(GcCandidate { rank: used, path: path.to_owned(), digest, bytes, used });
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
+
+/// Returns the materialised trees, and the inodes linked into them with the time of last use.
+fn trees_in(layout: &Layout) -> Result<(Vec<GcCandidate>, HashMap<u64, SystemTime>), StoreError> {
+    let trees = layout.path("trees");
+    let (mut candidates, mut linked) = (Vec::new(), HashMap::new());
+    for entry in fs::read_dir(&trees).with_path("list", &trees)? {
+        let path = entry.with_path("list", &trees)?.path();
+        let Ok(metadata) = fs::symlink_metadata(&path) else { continue };
+        // Without a digest, because a pinned tree can be created again from its objects.
+        let used = sys::access_time(&metadata);
+        let bytes = tree_size::measure(&path, &mut |inode| {
+            let entry = linked.entry(inode).or_insert(used);
+            *entry = used.max(*entry);
+        })?;
+        candidates.push(GcCandidate { rank: used, path, digest: None, bytes, used });
+    }
+    Ok((candidates, linked))
 }

@@ -21,7 +21,6 @@ mod overhead;
 pub(crate) mod quota;
 pub(crate) mod reachability;
 pub(crate) mod session;
-pub(crate) mod sweeping;
 pub(crate) mod tree_size;
 pub(crate) mod worth;
 

@@ -4,7 +4,6 @@
 use std::collections::HashSet;
 use std::fs;
 use std::io::{ErrorKind, Read};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::SystemTime;
 
 use mesh_protocol::codec::Message;
@@ -68,16 +67,6 @@ impl Store {
             }
         }
         Ok(())
-    }
-
-    /// Returns a thunk without marking it as used. `None` if it is missing or damaged.
-    pub(crate) fn peek_thunk(&self, name: ThunkName) -> Option<Thunk> {
-        let mut options = fs::OpenOptions::new();
-        options.read(true).custom_flags(libc::O_NOATIME | libc::O_NONBLOCK | libc::O_NOFOLLOW);
-        let mut bytes = Vec::new();
-        let file = options.open(self.inner().layout.blob(name.digest())).ok()?;
-        file.take(limits::THUNK_BYTES).read_to_end(&mut bytes).ok()?;
-        Thunk::decode(&bytes).ok()
     }
 
     /// Returns the type of an object, without marking it as used.

@@ -10,7 +10,6 @@ use mesh_protocol::thunk::Reduction;
 
 use crate::Store;
 use crate::blob::table::{Key, Table};
-use crate::memo::tables;
 use crate::store::error::StoreError;
 
 /// Rate at which an object that costs no run comes back, in bytes per microsecond.
@@ -84,10 +83,10 @@ impl Store {
             of_memo.extend(outputs.map(|it| packed(it.digest(), factor)));
         };
         self.for_each_reduction(&mut |it| add(&it))?;
-        self.inner().memo.for_each(tables::Table::Copies, &mut |entry| {
-            entry.attestation()?.iter().for_each(|it| add(&it.reduction));
-            Ok(())
-        })?;
+        let mut next = Some(0);
+        while let Some(first) = next {
+            next = self.copies().read_page(first, |_| true, |it| add(&it.reduction))?;
+        }
         of_memo.sort_unstable();
         let of_others = Some(&self.inner().worth).filter(|table| table.path().exists());
         Ok(Worth { of_memo, of_others, now: SystemTime::now() })

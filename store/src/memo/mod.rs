@@ -10,6 +10,7 @@ mod index;
 pub(crate) mod log;
 pub(crate) mod recorded;
 mod remote;
+mod sweeping;
 pub(crate) mod tables;
 pub(crate) mod topics;
 

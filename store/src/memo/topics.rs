@@ -4,11 +4,15 @@
 //! earlier releases, until the first search.
 
 use std::collections::BTreeSet;
+use std::fs::OpenOptions;
+use std::io::Read;
+use std::os::unix::fs::OpenOptionsExt;
 
+use mesh_protocol::codec::Message as _;
 use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::relocation::COMMON_ROOT;
-use mesh_protocol::thunk::Reduction;
+use mesh_protocol::thunk::{Reduction, Thunk};
 use mesh_protocol::wire::copies::RunMark;
 
 use super::log::record::Kind;
@@ -65,7 +69,7 @@ impl Topic<'_> {
 /// Records the topics of a result, and returns them.
 pub(crate) fn file(store: &Store, result: &Reduction) -> BTreeSet<Hash> {
     let mut all = BTreeSet::from_iter(RunMark::of(result).map(|run| Topic::Run(run).hash()));
-    if let Some(thunk) = store.peek_thunk(result.thunk) {
+    if let Some(thunk) = peek_thunk(store, result.thunk) {
         let paths = thunk.spec().outputs.values().map(|it| it.path.as_str());
         all.extend(
             paths.filter(|it| !it.starts_with(COMMON_ROOT)).map(|it| Topic::Output(it).hash()),
@@ -82,4 +86,14 @@ pub(crate) fn file(store: &Store, result: &Reduction) -> BTreeSet<Hash> {
         );
     }
     all
+}
+
+/// Returns a thunk without marking it as used. `None` if it is missing or damaged.
+fn peek_thunk(store: &Store, name: ThunkName) -> Option<Thunk> {
+    let mut options = OpenOptions::new();
+    options.read(true).custom_flags(libc::O_NOATIME | libc::O_NONBLOCK | libc::O_NOFOLLOW);
+    let mut bytes = Vec::new();
+    let file = options.open(store.inner().layout.blob(name.digest())).ok()?;
+    file.take(limits::THUNK_BYTES).read_to_end(&mut bytes).ok()?;
+    Thunk::decode(&bytes).ok()
 }

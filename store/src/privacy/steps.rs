@@ -12,7 +12,7 @@ use mesh_protocol::wire::copies::RunMark;
 use super::inquiry::{Inquiry, is_of_system};
 use super::owners::Owners;
 use super::{Refusal, process};
-use crate::gc::sweeping::Hashes;
+use crate::hashes::Hashes;
 use crate::{Store, StoreError};
 
 /// Maximum number of thunks, and of trees, about which facts stay in memory.
