@@ -81,6 +81,14 @@ fn main() -> std::process::ExitCode {
 
 fn run(mut args: Args) -> Result<u8, CliError> {
     let start = std::env::current_dir().unwrap_or_default();
+    let is_of_job = match &args.command {
+        Command::Join(join) => join.detach && commands::join::is_job(join),
+        Command::Stop => true,
+        other => other.work().is_some(),
+    };
+    if is_of_job {
+        commands::job_home::enter()?;
+    }
     change_directory(&args)?;
     let _temporary_home = confinement::adapt(&mut args.command, &start)?;
     if let Some(work) = args.command.work() {

@@ -20,6 +20,7 @@ use mesh_store::privacy::{Owners, Privacy};
 use mesh_supervisor::{CallService, SOCKET_VARIABLE};
 
 use crate::commands::build::warning_without_workers;
+use crate::commands::job_home;
 use crate::commands::visit::{TICKET_VARIABLE, Visit};
 use crate::config::{BuildFlags, BuildSettings, CALL_VARIABLES, Config, home, is_remote_only};
 use crate::confinement::{Confinement, Sockets};
@@ -60,6 +61,10 @@ pub(crate) fn run_if_asked() -> Option<u8> {
     };
     if !is_tool(&tool) {
         return None;
+    }
+    if let Err(error) = job_home::enter() {
+        error.print();
+        return Some(error.code());
     }
     if let Some(Err(error)) = directory.as_ref().map(std::env::set_current_dir) {
         stderr::write_line(format_args!("mesh: {}: {error}", directory?.display()));

@@ -1,13 +1,16 @@
 //! `mesh store save` and `mesh store restore`: results in one file, for a machine that reaches no member.
 //!
 //! The file is a tar archive, compressed by zstd. Each entry is named after the hash of its content, and a result follows
-//! its objects, so that a damaged archive only lacks results. It has no keys, thunks or inputs.
+//! its objects, so that a damaged archive only lacks results. It has no keys, thunks or inputs. The builder of a result is the
+//! object just before it, so that release 0.3.0 reads the file too.
 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt as _;
 
+use mesh_node::net::membership::Membership;
+use mesh_node::records::Imports;
 use mesh_protocol::codec::Message as _;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
@@ -15,10 +18,11 @@ use mesh_protocol::records::is_name_of_results;
 use mesh_protocol::relocation::is_second_key;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::wire::copies::RunMark;
-use mesh_store::Store;
+use mesh_store::{Builder, Store};
 
 use super::{counted, output_file, size};
 use crate::args::{RestoreArgs, SaveArgs};
+use crate::config::home;
 use crate::error::CliError;
 use crate::ui::stderr;
 
@@ -28,12 +32,16 @@ const FORMAT: &str = "mesh-archive-1";
 const OBJECTS: &str = "objects/";
 const RESULTS: &str = "results/";
 
+/// Owner of the objects that are builders.
+const BUILDER: &str = "builder";
+
 /// Upper bound of the bytes that tar and zstd add to an entry.
 const ENTRY_BYTES: u64 = 1536;
 
 /// A result to save.
 struct Saved {
     reduction: Vec<u8>,
+    builder: Option<Vec<u8>>,
     run: Option<RunMark>,
     /// Its objects that no earlier one has.
     objects: Vec<Digest>,
@@ -67,6 +75,7 @@ fn choose(store: &Store, bytes_max: u64) -> Result<(Vec<Saved>, BTreeSet<RunMark
     let (mut chosen, mut known, mut left_out) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     let mut room = bytes_max.saturating_sub(2 * ENTRY_BYTES);
     let mut runs = BTreeSet::new();
+    let own = member()?.and_then(|it| it.certificate().map(Builder::of));
     for (_, result) in all {
         let is_key = is_second_key(result.thunk);
         if is_key && !runs.contains(&RunMark::of(&result)) {
@@ -75,20 +84,27 @@ fn choose(store: &Store, bytes_max: u64) -> Result<(Vec<Saved>, BTreeSet<RunMark
         let mut objects = store.reachable_objects(result.values().map(Digest::from).collect())?;
         objects.retain(|object| !known.contains(object));
         let Ok(reduction) = result.encode() else { continue };
-        let lengths = objects.iter().map(|it| it.length).chain([reduction.len() as u64]);
+        let builder = store.copies().builder_of(&result)?;
+        let builder = builder.as_ref().or(own.as_ref()).and_then(|it| it.encode().ok());
+        let texts = builder.iter().chain([&reduction]).map(|it| it.len() as u64);
+        let lengths = objects.iter().map(|it| it.length).chain(texts);
         // zstd lengthens what it cannot compress by less than a hundredth.
         match room.checked_sub(lengths.map(|length| length + length / 100 + ENTRY_BYTES).sum()) {
             Some(left) if objects.iter().all(|it| store.open_checked(*it).is_ok()) => {
                 room = left;
                 runs.insert(RunMark::of(&result));
                 known.extend(objects.iter().copied());
-                chosen.push(Saved { reduction, run: RunMark::of(&result), objects });
+                chosen.push(Saved { reduction, builder, run: RunMark::of(&result), objects });
             }
             None if !is_key => left_out.extend(RunMark::of(&result)),
             _ => {}
         }
     }
     Ok((chosen, left_out))
+}
+
+fn member() -> Result<Option<Membership>, CliError> {
+    Ok(Membership::open(&home::directory()?)?)
 }
 
 /// Returns true for the result of a watched command that has run on a member. It may have used any variable.
@@ -106,32 +122,48 @@ fn write(store: &Store, chosen: &[Saved], file: &mut dyn Write) -> io::Result<()
     let mut compressed = zstd::Encoder::new(file, 0)?;
     compressed.include_checksum(true)?;
     let mut archive = tar::Builder::new(compressed);
-    let mut append = |path: &str, length: u64, content: &mut dyn Read| {
+    let mut append = |path: &str, owner: &str, length: u64, content: &mut dyn Read| {
         let mut header = tar::Header::new_ustar();
+        header.set_username(owner)?;
         header.set_size(length);
         header.set_mode(0o600);
         archive.append_data(&mut header, path, content)
     };
-    append(FORMAT, 0, &mut io::empty())?;
-    for Saved { reduction, objects, .. } in chosen {
+    append(FORMAT, "", 0, &mut io::empty())?;
+    for Saved { reduction, builder, objects, .. } in chosen {
         for object in objects {
             let mut content = store.open_checked(*object).map_err(io::Error::other)?;
-            append(&format!("{OBJECTS}{}", ValueName(*object)), object.length, &mut content)?;
+            append(&format!("{OBJECTS}{}", ValueName(*object)), "", object.length, &mut content)?;
+        }
+        if let Some(builder) = builder {
+            let path = format!("{OBJECTS}{}", ValueName::of(builder));
+            append(&path, BUILDER, builder.len() as u64, &mut builder.as_slice())?;
         }
         let path = format!("{RESULTS}{}", ValueName::of(reduction));
-        append(&path, reduction.len() as u64, &mut reduction.as_slice())?;
+        append(&path, "", reduction.len() as u64, &mut reduction.as_slice())?;
     }
     archive.into_inner()?.finish().map(drop)
 }
 
+/// The runs in an archive.
+#[derive(Default)]
+struct Runs {
+    restored: BTreeSet<RunMark>,
+    refused: BTreeSet<RunMark>,
+}
+
 /// An archive that is missing or damaged is no error, because a build then only runs its steps.
 pub(crate) fn restore(store: &Store, args: &RestoreArgs) -> Result<(), CliError> {
-    let mut runs = BTreeSet::new();
+    let (mut runs, imports) = (Runs::default(), Imports::begin(store, member()?.as_ref())?);
     let read = match crate::args::is_stream(&args.file) {
-        true => read(store, io::stdin().lock(), &mut runs),
-        false => File::open(&args.file).and_then(|file| read(store, file, &mut runs)),
+        true => read(store, io::stdin().lock(), &imports, &mut runs),
+        false => File::open(&args.file).and_then(|file| read(store, file, &imports, &mut runs)),
     };
-    let (file, results) = (args.file.display(), counted(runs.len(), "result"));
+    if !runs.refused.is_empty() {
+        let refused = counted(runs.refused.len(), "result");
+        stderr::write_line(format_args!("mesh: left out {refused} that the mesh has withdrawn"));
+    }
+    let (file, results) = (args.file.display(), counted(runs.restored.len(), "result"));
     match read {
         Ok(()) => stderr::write_line(format_args!("mesh: restored {results}")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -145,7 +177,7 @@ pub(crate) fn restore(store: &Store, args: &RestoreArgs) -> Result<(), CliError>
     Ok(())
 }
 
-fn read(store: &Store, file: impl Read, runs: &mut BTreeSet<RunMark>) -> io::Result<()> {
+fn read(store: &Store, file: impl Read, imports: &Imports, runs: &mut Runs) -> io::Result<()> {
     let damaged = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
     let mut archive = tar::Archive::new(zstd::Decoder::new(file)?);
     // Raw entries, because tar would read a long name of any length into memory.
@@ -153,7 +185,7 @@ fn read(store: &Store, file: impl Read, runs: &mut BTreeSet<RunMark>) -> io::Res
     if entries.next().transpose()?.is_none_or(|first| *first.path_bytes() != *FORMAT.as_bytes()) {
         return Err(damaged("it is no archive of this version of mesh"));
     }
-    let mut room = store.quota_bytes();
+    let (mut room, mut builder) = (store.quota_bytes(), None);
     for entry in entries {
         let mut entry = entry?;
         let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
@@ -162,22 +194,36 @@ fn read(store: &Store, file: impl Read, runs: &mut BTreeSet<RunMark>) -> io::Res
         let name = name.filter(|it| it.digest().length == entry.size());
         let digest = name.ok_or_else(|| damaged("an entry has a wrong name"))?.digest();
         room = room.checked_sub(digest.length).ok_or_else(|| damaged("it exceeds store.quota"))?;
-        if path.starts_with(OBJECTS) {
+        let is_builder = entry.header().username_bytes() == Some(BUILDER.as_bytes());
+        if path.starts_with(OBJECTS) && !is_builder {
             let stored = put(store, digest, &mut entry)?;
             (stored == digest).then_some(()).ok_or_else(|| damaged("an object is damaged"))?;
             continue;
         }
         let mut bytes = Vec::new();
         entry.take(limits::REDUCTION_BYTES).read_to_end(&mut bytes)?;
+        if is_builder {
+            let found = Builder::decode(&bytes).filter(|_| Digest::of(&bytes) == digest);
+            builder = Some(found.ok_or_else(|| damaged("the name of a builder is damaged"))?);
+            continue;
+        }
         let reduction = Reduction::decode(&bytes).ok().filter(|_| Digest::of(&bytes) == digest);
         let reduction =
             reduction.filter(|it| store.is_complete(it) && !is_name_of_results(it.thunk));
         let reduction = reduction.ok_or_else(|| damaged("a result is damaged"))?;
+        let builder = builder.take();
+        if !imports.admits(&reduction, builder.as_ref()) {
+            runs.refused.extend(RunMark::of(&reduction));
+            continue;
+        }
         let is_known = store.find_reduction(reduction.thunk).map_err(io::Error::other)?.is_some();
         if !is_known && !store.is_forgotten(reduction.thunk).map_err(io::Error::other)? {
+            if let Some(builder) = &builder {
+                store.copies().set_builder(&reduction, builder).map_err(io::Error::other)?;
+            }
             store.record(&reduction).map_err(io::Error::other)?;
         }
-        runs.extend(RunMark::of(&reduction));
+        runs.restored.extend(RunMark::of(&reduction));
     }
     // Only the end of the stream shows that nothing was cut off.
     io::copy(&mut archive.into_inner().take(limits::REDUCTION_BYTES), &mut io::sink()).map(drop)

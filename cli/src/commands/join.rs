@@ -21,7 +21,7 @@ use tracing_subscriber::filter::Targets;
 use super::detach::{self, Starter};
 use super::ephemeral::{LifeReport, TemporaryHome};
 use super::visit::{self, Visit};
-use super::{input, one_line, print_line, resume, runtime};
+use super::{input, job_home, one_line, print_line, resume, runtime};
 use crate::args::{ANNOUNCED, IdleExit, JoinArgs, Metrics};
 use crate::config::running::{Follower, node_rows};
 use crate::config::{self, BuildFlags, Config, JoinSettings, Origin, home};
@@ -33,7 +33,7 @@ use crate::ui::{NodeConsole, describe, stderr};
 
 pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     let started = Instant::now();
-    let is_job = args.ephemeral && (args.detach || args.detached) && is_from_variable(args);
+    let is_job = is_job(args);
     if is_job && visit::has_empty_secret() {
         return Ok(());
     }
@@ -104,7 +104,8 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     let serves_jobs = args.ephemeral && apart.is_none();
     let is_unnamed_job = serves_jobs && is_job && name.origin == Origin::Default;
     let name = if is_unnamed_job { visit::NAME.to_owned() } else { name.value };
-    if serves_jobs {
+    if let Some(ticket) = ticket.as_ref().filter(|_| serves_jobs) {
+        job_home::note_ticket(&home, ticket).map_err(CliError::io(&home))?;
         visit::follow_commands(&home)?;
     }
     let quota_bytes = config::store(&config, None).quota_bytes.value;
@@ -187,9 +188,11 @@ fn follow_settings(
         .map_err(|error| format!("only a restart changes the limits of this node: {error}"))
 }
 
-/// Returns true if the ticket is that of the variable, and not of the command line.
-fn is_from_variable(args: &JoinArgs) -> bool {
-    std::env::var(visit::TICKET_VARIABLE).is_ok_and(|it| it == args.ticket.concat())
+/// Returns true for the recipe of a job, whose ticket is that of the variable, and not of the command line.
+pub(crate) fn is_job(args: &JoinArgs) -> bool {
+    let is_from_variable =
+        std::env::var(visit::TICKET_VARIABLE).is_ok_and(|it| it == args.ticket.concat());
+    args.ephemeral && (args.detach || args.detached) && is_from_variable
 }
 
 /// Returns true if an ephemeral node may serve the builds of the user's home, as a CI job expects.

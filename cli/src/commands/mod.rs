@@ -26,6 +26,7 @@ pub(crate) mod init;
 mod input;
 pub(crate) mod install_links;
 pub(crate) mod invite;
+pub(crate) mod job_home;
 pub(crate) mod join;
 pub(crate) mod leave;
 mod limits;

@@ -65,7 +65,10 @@ fn line(ticket: &TicketInfo) -> String {
     };
     let mut line = format!("{ticket}  {roles}  {uses}, expires in {left}");
     if !redeemed.is_empty() {
-        line += &format!("  used by: {}", redeemed.join(", "));
+        // All jobs of a ticket have one name.
+        let mut seen = std::collections::BTreeSet::new();
+        let names = redeemed.iter().map(String::as_str).filter(|it| seen.insert(*it));
+        line += &format!("  used by: {}", Vec::from_iter(names).join(", "));
     }
     line
 }

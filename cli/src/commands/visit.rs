@@ -1,7 +1,7 @@
 //! Jobs as temporary members: with a ticket in `MESH_TICKET`, a machine that is no member joins, runs its commands, hands
 //! over their results and leaves.
 //!
-//! All jobs of a home share one node. Each of their commands has a shared lock while it runs. The node ends when none is
+//! All jobs of a [home](super::job_home) share one node. Each of their commands has a shared lock while it runs. The node ends when none is
 //! left, unless `mesh join --ephemeral --detach` has asked it to stay until `mesh stop`. No command gets the ticket.
 
 use std::ffi::OsString;
@@ -19,7 +19,7 @@ use mesh_protocol::wire::admission::{Roles, Ticket};
 use mesh_store::files;
 use rustix::process::{Signal, getpid, kill_process};
 
-use super::{counted, detach, members, stop};
+use super::{counted, detach, job_home, members, stop};
 use crate::args::{WorkArgs, spelling};
 use crate::config::{self, BuildFlags, BuildSettings, Config, Origin, home};
 use crate::error::CliError;
@@ -49,6 +49,9 @@ const MEETING: (Duration, Duration) = (Duration::from_millis(300), Duration::fro
 
 /// Maximum time for handing over the results.
 const HAND_OVER: Span = Span::from_s(5 * 60);
+
+/// Time for which a job that ends waits for a member to take its results, if none is connected. A restart takes less.
+const ABSENCE: Duration = Duration::from_secs(60);
 
 /// Interval at which the node looks whether its last command was killed.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -135,6 +138,7 @@ impl Visit {
 
     /// Begins the visit of the single calls of a job, if this is one.
     pub(crate) fn begin_for_calls(start: &Path) -> Option<Self> {
+        has_empty_secret();
         let begun = ticket(BuildFlags::default())
             .and_then(|it| it.map(|it| Self::begin(&it, start)).transpose());
         begun.inspect_err(warn_of_failure).ok()?
@@ -166,6 +170,8 @@ impl Visit {
         // Commands that start together must not wait for an absent admin one after another.
         let has_waited = turn.try_lock().is_err();
         turn.lock().map_err(CliError::io(home.join(START)))?;
+        // A job with another ticket may have been faster.
+        job_home::enter()?;
         self.has_node = is_running(home);
         if stays {
             // It is usually missing.
@@ -194,7 +200,7 @@ impl Visit {
     /// Hands over the results, and ends the node if this was its last command.
     pub(super) fn end(self) {
         if self.has_node {
-            hand_over(&self.home);
+            hand_over(&self.home, self.home.join(ENDS_WITH_LAST).exists());
         }
         self.release();
     }
@@ -227,7 +233,7 @@ pub(super) fn stop(home: &Path) -> Result<bool, CliError> {
         return Ok(has_empty_secret() || std::env::var_os(TICKET_VARIABLE).is_some());
     }
     let visit = Visit::attend()?;
-    hand_over(home);
+    hand_over(home, true);
     open(home, ENDS_WITH_LAST)?;
     if !visit.release() {
         stderr::write_line("mesh: the node ends with the last command that uses it");
@@ -286,11 +292,28 @@ fn meet_members() {
     }
 }
 
-fn hand_over(home: &Path) {
-    let counts = match ask(home, &Request::HandOver(HAND_OVER)) {
-        Ok(Some(Reply::Details(json))) => serde_json::from_str(&json).ok(),
+/// Returns true if a member that may keep results is connected.
+fn has_keeper() -> bool {
+    let members = members::peers().map(|it| it.members).unwrap_or_default();
+    members.iter().any(|it| it.is_connected && !it.is_ephemeral && it.roles.include(Roles::WORKER))
+}
+
+/// With `is_last`, no later command of the job tries again.
+fn hand_over(home: &Path, is_last: bool) {
+    let attempt = || match ask(home, &Request::HandOver(HAND_OVER)) {
+        Ok(Some(Reply::Details(json))) => serde_json::from_str::<CopyCounts>(&json).ok(),
         _ => None,
     };
+    let mut counts = attempt();
+    if is_last && counts.is_some_and(|it| it.alone.is_some_and(|it| it > 0)) && !has_keeper() {
+        let seconds = ABSENCE.as_secs();
+        stderr::write_line(format_args!("mesh: waiting up to {seconds} s for a member to return"));
+        let begun = Instant::now();
+        while begun.elapsed() < ABSENCE && is_running(home) && !has_keeper() {
+            std::thread::sleep(LOOK_EVERY);
+        }
+        counts = attempt();
+    }
     match counts {
         Some(CopyCounts { kept: 0, alone: Some(_), .. }) => {}
         Some(CopyCounts { kept, alone: Some(0), .. }) => {

@@ -41,9 +41,9 @@ impl TeamUse {
         })
     }
 
-    /// Returns nothing for a member that is alone.
+    /// Returns nothing for a member that is alone and keeps no copy.
     pub(crate) fn lines(&self) -> Vec<String> {
-        if self.0.members < 2 {
+        if self.0.members < 2 && self.0.first_day.is_none() {
             return Vec::new();
         }
         let mut lines = vec![

@@ -143,7 +143,7 @@ fn team(page: &mut Page, team: &CacheUse) {
     }
     if let Some(day) = team.first_day {
         let help = "Day of the oldest copy, in seconds since 1970.";
-        page.gauge("mesh_team_oldest_copy_seconds", help, f64::from(day) * 86_400.0);
+        page.gauge("mesh_team_oldest_copy_timestamp_seconds", help, f64::from(day) * 86_400.0);
     }
 }
 

@@ -75,7 +75,8 @@ impl RecordsState {
                 // Only its attestation names the ticket, whose revocation has to find the result everywhere.
                 let is_of_ticket = |it: &Reduction| {
                     let builder = self.store.copies().builder_of(it);
-                    builder
+                    let other = builder.map(|it| it.filter(|it| it.peer != self.own));
+                    other
                         .map_or(true, |it| it.is_some_and(|it| Cohort::in_name(&it.name).is_some()))
                 };
                 Fact::Reduced(Box::new(self.own_reduction(thunk).filter(|it| !is_of_ticket(it))?))

@@ -1,11 +1,12 @@
 //! The part of the memo that concerns other members: attestations, the builders of results, and withdrawals.
 
-use mesh_protocol::codec::{self, Format, Message as _};
+use mesh_protocol::codec::{self, CodecError, Format, Message as _};
 use mesh_protocol::disclosure::Readers;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Reduction;
+use mesh_protocol::wire::admission::Certificate;
 use mesh_protocol::wire::copies::{Attestation, CopyId, RunMark};
 use mesh_protocol::wire::summaries::{BriefId, Day, Summary, day_of};
 
@@ -38,6 +39,21 @@ impl Builder {
     /// Returns the builder with these fields.
     pub fn new(peer: PeerId, name: String, admin: Option<PeerId>) -> Self {
         Self { peer, name, admin }
+    }
+
+    /// Returns the holder of a certificate.
+    pub fn of(certificate: &Certificate) -> Self {
+        Self::new(certificate.peer(), certificate.member.grant.name.clone(), certificate.signer())
+    }
+
+    /// Returns its stored form.
+    pub fn encode(&self) -> Result<Vec<u8>, CodecError> {
+        codec::encode(BUILDER, &(self.peer, &self.name, self.admin))
+    }
+
+    /// Returns `None` unless the bytes are a stored builder.
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        codec::decode(BUILDER, bytes).ok().map(|(peer, name, admin)| Self { peer, name, admin })
     }
 }
 
@@ -185,18 +201,16 @@ impl Copies<'_> {
 
     /// Notes the builder of a result of another member, before that is recorded. It holds under all names of the result.
     pub fn set_builder(self, result: &Reduction, builder: &Builder) -> Result<(), StoreError> {
-        let bytes = codec::encode(BUILDER, &(builder.peer, &builder.name, builder.admin));
-        let bytes = bytes.map_err(|source| StoreError::form(result.thunk, source))?;
+        let bytes = builder.encode().map_err(|source| StoreError::form(result.thunk, source))?;
         self.put(Table::Builders, result.thunk, [&key_of_run(result), &[], &bytes])
     }
 
-    /// Returns the builder of a result; `None` if it was built here, or has come before release 0.4.0.
+    /// Returns the builder of a result; `None` if a lasting member has built it here, or if it has come before release 0.4.0.
     pub fn builder_of(self, result: &Reduction) -> Result<Option<Builder>, StoreError> {
         let Some(entry) = self.find(Table::Builders, &key_of_run(result))?.pop() else {
             return Ok(None);
         };
-        let fields = entry.payload(|_, bytes| codec::decode(BUILDER, bytes).ok())?;
-        Ok(fields.map(|(peer, name, admin)| Builder { peer, name, admin }))
+        entry.payload(|_, bytes| Builder::decode(bytes))
     }
 
     /// Records that a run was withdrawn at a time in seconds since 1970.

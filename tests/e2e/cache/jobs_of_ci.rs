@@ -149,6 +149,7 @@ fn each_recipe_hands_over_and_builds_alone_with_an_empty_secret() {
             let wanted =
                 if secret.is_empty() { "is empty, so this runs alone" } else { "handed over" };
             assert!(done.code == Some(0) && done.stderr.contains(wanted), "{done:?}");
+            assert!(!secret.is_empty() || done.stderr.matches(wanted).count() > 1, "{done:?}");
         }
         assert_eq!(
             checkouts.build_units(members.home(0), &format!("own{count}"), count),
@@ -174,6 +175,78 @@ fn jobs_of_one_runner_share_the_node_until_the_last_has_ended() {
     assert!(done.code == Some(0) && done.stderr.contains("handed over 3 results"), "{done:?}");
     assert_eq!(runner.run(["status"]).code, Some(69));
     assert_eq!(checkouts.build_units(members.home(0), "second", 3), (0, 3));
+}
+
+#[test]
+fn a_job_with_another_ticket_or_none_does_not_use_the_node_that_runs() {
+    let (members, checkouts, runner) = (idle_members(1), Checkouts::new(), on_loopback());
+    let admin = members.home(0);
+    let (trusted, stranger) = (admin.ok(["invite"]), admin.ok(["invite", "--role", "submitter"]));
+    checkouts.build_units(admin, "first", 1);
+    let run = |ticket: &str, line: &str| {
+        checkouts.said(&runner, ".", &format!("MESH_TICKET={ticket} mesh {line}"))
+    };
+    let build = |ticket: &str, name: &str, count: usize| {
+        checkouts.units(name, count);
+        checkouts.counts(&runner, name, &format!("MESH_TICKET={ticket} {MAKE}"))
+    };
+    run(&trusted, "join --ephemeral --detach");
+    run(&stranger, "join --ephemeral --detach");
+    assert_eq!(build(&stranger, "second", 2), (1, 1));
+    assert_eq!(build("", "third", 3), (3, 0));
+    run("", "stop");
+    run(&stranger, "stop");
+    assert_eq!(runner.run(["status"]).code, Some(0));
+    run(&trusted, "stop");
+    assert_eq!(runner.run(["status"]).code, Some(69));
+    assert_eq!(checkouts.build_units(admin, "fourth", 3), (2, 1));
+}
+
+#[test]
+fn a_job_that_ends_waits_for_a_member_that_restarts() {
+    let (admin, checkouts, runner) = (on_loopback(), Checkouts::new(), on_loopback());
+    let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
+    let address = free.unwrap().to_string();
+    let start = || admin.ok(["join", "--detach", "--slots", "0", "--listen", &address]);
+    admin.ok(["init"]);
+    start();
+    let secret = format!("export MESH_TICKET={}", admin.ok(["invite"]));
+    checkouts.said(&runner, ".", &format!("{secret}; mesh join --ephemeral --detach"));
+    admin.ok(["stop"]);
+    checkouts.units("first", 2);
+    std::thread::scope(|scope| {
+        let line = format!("{secret}; mesh make -s; mesh stop 2> ../log");
+        let (checkouts, runner) = (&checkouts, &runner);
+        scope.spawn(move || checkouts.said(runner, "first", &line));
+        let log = || std::fs::read_to_string(checkouts.path("log")).unwrap_or_default();
+        wait_until("the end of the job", || log().contains("waiting up to"));
+        start();
+    });
+    assert_eq!(checkouts.build_units(&admin, "second", 2), (0, 2));
+    admin.ok(["stop"]);
+}
+
+#[test]
+fn neither_its_runner_nor_an_archive_keeps_the_results_of_a_revoked_ticket() {
+    let (members, checkouts, runner) = (idle_members(2), Checkouts::new(), on_loopback());
+    let (admin, user, saver) = (members.home(0), members.home(1), on_loopback());
+    let invite = || admin.ok(["invite", "--uses", "unlimited"]);
+    let (leaked, next) = (invite(), invite());
+    let build = |home: &MeshHome, ticket: &str, name: &str| {
+        checkouts.units(name, 2);
+        checkouts.counts(home, name, &format!("MESH_TICKET={ticket} {MAKE}"))
+    };
+    assert_eq!(build(&runner, &leaked, "first"), (2, 0));
+    assert_eq!(build(&saver, &next, "second"), (0, 2));
+    checkouts.said(&saver, ".", "mesh store save results");
+    admin.ok(["revoke", &leaked]);
+    let said = checkouts.said(admin, ".", "mesh store restore results");
+    assert!(said.contains("left out 2 results") && said.contains("restored 0"), "{said}");
+    checkouts.said(&runner, ".", &format!("MESH_TICKET={next} mesh join --ephemeral --detach"));
+    let predict = || checkouts.said(&runner, "first", "mesh explain -- cc -c -o u0.o u0.c");
+    wait_until("the revocation", || predict().contains("The call would run"));
+    runner.ok(["stop"]);
+    assert_eq!(checkouts.build_units(user, "third", 2), (2, 0));
 }
 
 #[test]

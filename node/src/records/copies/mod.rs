@@ -33,7 +33,7 @@ use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::copies::{Attestation, CopyId, Greeting, Room, RunMark, Terms};
 use mesh_protocol::wire::summaries::Summary;
-use mesh_store::{Store, StoreError, StoreOptions};
+use mesh_store::{Builder, Store, StoreError, StoreOptions};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
@@ -42,7 +42,7 @@ use tokio::time::Instant;
 pub use self::cache_use::{STATISTICS_BYTES, STATISTICS_FILE};
 pub(crate) use self::sender::serve;
 use self::withdrawals::Withdrawals;
-pub use self::withdrawals::{forget_runs, forget_with_users};
+pub use self::withdrawals::{Imports, forget_runs, forget_with_users};
 use super::client::RecordsClient;
 use super::own_records::has;
 use super::{Records, RecordsState};
@@ -285,8 +285,15 @@ impl RecordsState {
     /// none yet. Blocks.
     fn attest(&self, copies: &Copies, thunk: ThunkName, readers: Readers, is_owed: bool) -> bool {
         let Some(reduction) = self.own_reduction(thunk) else { return false };
-        let is_own = self.store.copies().builder_of(&reduction).is_ok_and(|it| it.is_none());
+        let noted = self.store.copies().builder_of(&reduction);
+        let is_own = noted.is_ok_and(|it| it.is_none_or(|it| it.peer == self.own));
         let Some(builder) = copies.swarm.certificate().filter(|_| is_own) else { return true };
+        // The store outlives this identity, and a later job in it must drop the result if the ticket is revoked.
+        if copies.swarm.is_ephemeral()
+            && let Err(error) = self.store.copies().set_builder(&reduction, &Builder::of(&builder))
+        {
+            tracing::warn!(%error, "cannot note the builder of a result");
+        }
         let roots = reduction.values().map(|it| it.digest()).collect();
         let bytes = self.store.reachable_bytes(roots).unwrap_or(0);
         if !is_owed && !is_worth_copying(reduction.usage, bytes) {

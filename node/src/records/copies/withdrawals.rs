@@ -11,7 +11,7 @@ use mesh_protocol::wire::copies::RunMark;
 use mesh_store::{Builder, Store, StoreError, Topic, files};
 
 use crate::leasing::peer_of;
-use crate::net::membership::now_s;
+use crate::net::membership::{Membership, now_s};
 use crate::net::swarm::SwarmHandle;
 
 /// File in a store with the hash of the revocations whose results are gone from it.
@@ -94,6 +94,36 @@ pub(super) async fn follow_revocations(store: Store, swarm: SwarmHandle) {
     }
 }
 
+/// Returns true if one of these members or tickets has run or built a result.
+fn is_revoked(revoked: &BTreeSet<PeerId>, result: &Reduction, builder: Option<&Builder>) -> bool {
+    let of_builder =
+        builder.map(|it| [Some(it.peer), it.admin, Cohort::in_name(&it.name).map(Cohort::as_peer)]);
+    let mut all = of_builder.into_iter().flatten().chain([peer_of(&result.executor)]);
+    all.any(|it| it.is_some_and(|it| revoked.contains(&it)))
+}
+
+/// The check of results that enter a store without its node, from an archive.
+pub struct Imports {
+    revoked: BTreeSet<PeerId>,
+    withdrawals: Withdrawals,
+}
+
+impl Imports {
+    /// Returns the check with what a store and its member know. The next node looks at all results again, because it may
+    /// know more.
+    pub fn begin(store: &Store, member: Option<&Membership>) -> Result<Self, StoreError> {
+        // It is usually missing.
+        let _ = std::fs::remove_file(store.root().join(SWEPT));
+        let revoked = member.into_iter().flat_map(|it| it.revocations()).map(|it| it.peer);
+        Ok(Self { revoked: revoked.collect(), withdrawals: Withdrawals::of(store)? })
+    }
+
+    /// Returns false if a result was withdrawn, or if its builder was revoked.
+    pub fn admits(&self, result: &Reduction, builder: Option<&Builder>) -> bool {
+        !self.withdrawals.has(result) && !is_revoked(&self.revoked, result, builder)
+    }
+}
+
 fn sweep(store: &Store, swarm: &SwarmHandle) -> Result<(), StoreError> {
     let (mut revoked, own) = (swarm.revoked_peers(), swarm.own());
     revoked.remove(&own);
@@ -102,18 +132,11 @@ fn sweep(store: &Store, swarm: &SwarmHandle) -> Result<(), StoreError> {
     if revoked.is_empty() || files::read(&path, 64).is_ok_and(|it| it == hash.as_bytes()) {
         return Ok(());
     }
-    let is_revoked = |peer: Option<PeerId>| peer.is_some_and(|it| revoked.contains(&it));
-    let is_void = |it: &Builder| {
-        let ticket = Cohort::in_name(&it.name).map(Cohort::as_peer);
-        [Some(it.peer), it.admin, ticket].into_iter().any(is_revoked)
-    };
     let mut void = Vec::new();
     store.for_each_reduction(&mut |it| {
-        let builder = || store.copies().builder_of(&it);
         // In doubt, the step runs again.
-        if is_revoked(peer_of(&it.executor))
-            || builder().map_or(true, |it| it.is_some_and(|it| is_void(&it)))
-        {
+        let builder = store.copies().builder_of(&it);
+        if builder.map_or(true, |builder| is_revoked(&revoked, &it, builder.as_ref())) {
             void.push(it.thunk);
         }
     })?;
@@ -121,9 +144,9 @@ fn sweep(store: &Store, swarm: &SwarmHandle) -> Result<(), StoreError> {
         let count = forget_with_users(store, void)?;
         tracing::info!(count, "removed the results of revoked members");
     }
-    store.copies().retain(|it| {
-        !swarm.excludes(&it.builder) && !is_revoked(peer_of(&it.reduction.executor))
-    })?;
+    store
+        .copies()
+        .retain(|it| !swarm.excludes(&it.builder) && !is_revoked(&revoked, &it.reduction, None))?;
     store.flush()?;
     // Without it, the next start does the same.
     let _ = std::fs::write(path, hash);
