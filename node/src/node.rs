@@ -228,7 +228,11 @@ impl Node {
         options: NodeOptions,
     ) -> Result<StartedNode, NodeError> {
         let benchmark = std::thread::spawn(crate::speed::measure);
-        let engine = options.start_engine(store.clone())?;
+        let engine = std::thread::scope(|scope| {
+            // Opens the index meanwhile. Its next use reports a failure.
+            scope.spawn(|| drop(store.copies().summary()));
+            options.start_engine(store.clone())
+        })?;
         let platform = Platform::host().ok_or(NodeError::Platform)?;
         let key = membership.key().clone();
         let standing = membership.standing_file();

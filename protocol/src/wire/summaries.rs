@@ -85,11 +85,18 @@ impl Summary {
 
     /// Returns the part that has not expired at this time.
     #[must_use]
-    pub fn at(mut self, now_s: u64) -> Self {
+    pub fn unexpired(mut self, now_s: u64) -> Self {
         let first = day_of(now_s.saturating_sub(limits::COPY_LIFE.s()));
-        let last = day_of(now_s.saturating_add(limits::RECORD_SKEW.s()));
-        self.0.retain(|day, _| (first..=last).contains(day));
+        self.0.retain(|day, _| first <= *day);
         self
+    }
+
+    /// Returns the part that other members would accept at this time. They refuse copies from the future.
+    #[must_use]
+    pub fn at(mut self, now_s: u64) -> Self {
+        let last = day_of(now_s.saturating_add(limits::RECORD_SKEW.s()));
+        self.0.retain(|day, _| *day <= last);
+        self.unexpired(now_s)
     }
 
     /// Returns the days that have copies, the oldest first.

@@ -166,10 +166,10 @@ fn jobs_of_one_runner_share_the_node_until_the_last_has_ended() {
     let ticket = members.home(0).ok(["invite"]);
     checkouts.units("first", 3);
     let line = format!(
-        "set -e; export MESH_TICKET={ticket}; mkfifo begun ended
+        "set -e; export MESH_TICKET={ticket}; mkfifo begun ended; mkdir ../other
         mesh join --ephemeral --detach
         mesh build -- sh -c 'echo > begun; read line < ended; make -s' &
-        read line < begun; mesh build -- true; mesh stop; echo > ended; wait $!"
+        read line < begun; mesh -C ../other build -- true; mesh stop; echo > ended; wait $!"
     );
     let done = checkouts.shell(&runner, "first", &line);
     assert!(done.code == Some(0) && done.stderr.contains("handed over 3 results"), "{done:?}");

@@ -127,7 +127,7 @@ impl Keeper {
                 SummaryResponse::had(&answers.map_err(io::Error::other)?)
             }
             SummaryRequest::Use => SummaryResponse::Use(super::cache_use::own(store)),
-            _ => SummaryResponse::Summary(super::summary_of(store)),
+            _ => SummaryResponse::Summary(super::summary_of(store).at(now_s())),
         };
         response.encode().map_err(io::Error::other)
     }

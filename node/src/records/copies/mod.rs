@@ -83,7 +83,7 @@ fn summary_of(store: &Store) -> Summary {
         .copies()
         .summary()
         .inspect_err(|error| tracing::warn!(%error, "cannot count the copies"));
-    summary.unwrap_or_default().at(now_s())
+    summary.unwrap_or_default().unexpired(now_s())
 }
 
 /// State of the copies of a node.

@@ -18,6 +18,7 @@ use tokio::task::spawn_blocking;
 
 use super::{CHECK_PATIENCE, Copies};
 use crate::in_place::in_place;
+use crate::net::membership::now_s;
 
 /// File in a store with the state after the last sweep. Without it, all days are swept.
 const CHECKED: &str = "checked";
@@ -67,7 +68,7 @@ impl Sweeps {
 
     /// Returns the summary of this node, those of the keepers, and the keepers that have not answered in time.
     async fn summaries(&self) -> (Summary, BTreeMap<PeerId, Summary>, BTreeSet<PeerId>) {
-        let (copies, own) = (&self.copies, in_place(|| super::summary_of(&self.store)));
+        let (copies, own) = (&self.copies, in_place(|| super::summary_of(&self.store).at(now_s())));
         let ask = |peer| async move {
             (peer, copies.client.ask(peer, &SummaryRequest::Summarize, CHECK_PATIENCE).await)
         };

@@ -1,4 +1,4 @@
-//! Buckets: the entries of a table whose keys begin with the same two bytes, packed into one value.
+//! Buckets: the entries of a table whose keys begin with the same 14 bits, packed into one value.
 //!
 //! sled needs time at each start, and memory, for each of its keys. Buckets bound their number.
 //!
@@ -6,7 +6,10 @@
 //! entry    length of the key | length of the value | key | value
 //! ```
 
-/// A table, and the two bytes.
+/// The bits in which the first two bytes of a bucket's keys differ. More buckets slow the start, and larger ones each write.
+pub(super) const LOW_BITS: u16 = 0b11;
+
+/// A table, and the first two bytes of the lowest key.
 pub(super) type Name = [u8; 3];
 
 /// Appends an entry. Keys and values are shorter than 256 bytes.

@@ -16,7 +16,7 @@ use mesh_protocol::codec::Message as _;
 use mesh_protocol::wire::summaries::Summary;
 use thiserror::Error;
 
-use self::bucket::Name;
+use self::bucket::{LOW_BITS, Name};
 pub(super) use self::bucket::entries;
 pub(super) use self::files::IndexFiles;
 use self::sled::Database;
@@ -35,7 +35,7 @@ const CHANGES_BYTES: usize = 32 * 1024;
 const BULK_BYTES: usize = 24 * 1024 * 1024;
 
 /// Maximum number of buckets in a page.
-const PAGE_BUCKETS: usize = 256;
+const PAGE_BUCKETS: usize = 64;
 
 /// Bytes written from which closing does the work of the next start. sled reads them all again at that time.
 const REOPEN_BYTES: usize = 1024 * 1024;
@@ -60,9 +60,9 @@ impl From<std::io::Error> for IndexError {
 /// A question to an index.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Query {
-    /// The entries of one bucket.
+    /// The entries of the bucket for keys that begin with these two bytes.
     Bucket(Table, u16),
-    /// The number of the last bucket of a page that begins with this one, in two bytes, and then the entries of the page.
+    /// The two bytes with which a page ends that begins with these, and then the entries of the page.
     Page(Table, u16),
     /// The encoded summary of the copies.
     Summary,
@@ -101,7 +101,7 @@ impl Index {
 
     /// Applies one of a series of changes, which [`Self::settle`] must end.
     pub(super) fn apply(&mut self, change: &Change) -> Result<(), IndexError> {
-        let name = [change.table as u8, change.key[0], change.key[1]];
+        let name = name_of(change.table, u16::from_be_bytes([change.key[0], change.key[1]]));
         bucket::push(self.changes.entry(name).or_default(), &change.key, &change.value);
         self.changes_bytes += 2 + change.key.len() + change.value.len();
         self.write_from(BULK_BYTES)
@@ -172,7 +172,7 @@ impl Index {
             all.entry(*name).or_default();
         }
         let last = all.keys().nth(PAGE_BUCKETS - 1).copied().unwrap_or(end);
-        let mut page = last[1..].to_vec();
+        let mut page = (u16::from_be_bytes([last[1], last[2]]) | LOW_BITS).to_be_bytes().to_vec();
         for (name, stored) in all.range(..=last) {
             page.extend(bucket::merge(stored, self.changes.get(name).map_or(&[], |it| it)));
         }
@@ -207,7 +207,7 @@ impl Index {
 }
 
 fn name_of(table: Table, number: u16) -> Name {
-    let [high, low] = number.to_be_bytes();
+    let [high, low] = (number & !LOW_BITS).to_be_bytes();
     [table as u8, high, low]
 }
 
