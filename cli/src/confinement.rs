@@ -15,7 +15,7 @@ use mesh_watch::packet::{has_socket_pairs, is_forbidden};
 use tempfile::TempDir;
 
 use crate::args::{Command, PoolArgs, WorkArgs};
-use crate::commands::visit::TICKET_VARIABLE;
+use crate::commands::job_home::TICKET_VARIABLE;
 use crate::config::{BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::exit;

@@ -20,8 +20,8 @@ use mesh_store::privacy::{Owners, Privacy};
 use mesh_supervisor::{CallService, SOCKET_VARIABLE};
 
 use crate::commands::build::warning_without_workers;
-use crate::commands::job_home;
-use crate::commands::visit::{TICKET_VARIABLE, Visit};
+use crate::commands::job_home::{self, TICKET_VARIABLE};
+use crate::commands::visit::Visit;
 use crate::config::{BuildFlags, BuildSettings, CALL_VARIABLES, Config, home, is_remote_only};
 use crate::confinement::{Confinement, Sockets};
 use crate::error::CliError;

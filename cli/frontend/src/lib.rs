@@ -109,6 +109,27 @@ impl Frontends {
         self.plan_by(HeaderDiscovery::Alone, call, files)
     }
 
+    /// Returns the options with which a local call maps paths as a step would, so that the steps which use it are shared.
+    pub fn local_options(
+        &self,
+        call: &Call,
+        reason: &LocalReason,
+        files: &dyn Files,
+    ) -> Vec<String> {
+        // With `Debug`, only an expansion could show that the code does not see the difference.
+        if self.mapping != PathMapping::All || !matches!(reason, LocalReason::MacroAccess(_)) {
+            return Vec::new();
+        }
+        let Ok(context) = Context::new(&self.settings, &self.caches, call, files) else {
+            return Vec::new();
+        };
+        model::installation_maps(context.with(
+            HeaderDiscovery::Alone,
+            self.mapping,
+            self.unifies_colours,
+        ))
+    }
+
     /// Returns what the second key of a planned thunk leaves out, if it has one. Reads its sources and headers.
     pub fn second_key(
         &self,

@@ -24,8 +24,8 @@ pub const ANSWER_HEAD: usize = 12;
 pub const DONE: u8 = 1;
 
 /// Kind of answer: execute the tool. The first text contains its file, its `argv[0]` (empty to keep
-/// that of the call) and, for [`SCRUBBED`], the variable `PATH`, each with a zero byte. The second
-/// text is empty.
+/// that of the call), for [`SCRUBBED`] the variable `PATH`, and any further arguments, each with a zero
+/// byte. The second text is empty.
 pub const TOOL: u8 = 2;
 
 /// Kind of answer: like [`TOOL`], but run the tool as a child, and send its exit status in one

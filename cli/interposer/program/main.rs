@@ -167,6 +167,9 @@ impl Answer {
         if !name.is_empty() {
             start.arguments.set(0, name);
         }
+        if words.flatten().try_for_each(|word| start.arguments.push(word)).is_none() {
+            return complain(file.to_bytes(), Error::TOO_LONG);
+        }
         if self.status == SCRUBBED {
             start.environment.replace(SOCKET_VARIABLE, NO_SOCKET);
             if !path.is_empty() {

@@ -222,6 +222,16 @@ impl StringArray {
         }
     }
 
+    /// Appends a word to a copy of the array. Returns `None` without memory.
+    pub(crate) fn push(&mut self, word: &'static CStr) -> Option<()> {
+        // Its zeros end the new array.
+        let room = allocate((self.count + 2) * size_of::<*const u8>())?;
+        let mut longer = Self { first: room.as_mut_ptr().cast(), count: self.count + 1 };
+        (0..longer.count).for_each(|i| longer.set(i, self.get(i).unwrap_or(word)));
+        *self = longer;
+        Some(())
+    }
+
     pub(crate) fn remove_first(&mut self) {
         if self.count > 0 {
             // SAFETY: the array has another pointer, at least the null at the end.

@@ -14,7 +14,7 @@ use mesh_recorder::Recorder;
 use mesh_runner::test;
 use mesh_store::{Store, Topic};
 
-use super::visit::TICKET_VARIABLE;
+use super::job_home::TICKET_VARIABLE;
 use super::{counted, explain, members, request_node, status};
 use crate::args::ForgetArgs;
 use crate::config::home;

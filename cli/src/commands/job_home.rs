@@ -13,9 +13,11 @@ use mesh_node::net::membership::Membership;
 use mesh_protocol::wire::admission::Ticket;
 use mesh_store::files;
 
-use super::visit::TICKET_VARIABLE;
 use crate::config::home;
 use crate::error::CliError;
+
+/// Variable with a ticket.
+pub(crate) const TICKET_VARIABLE: &str = "MESH_TICKET";
 
 /// File in a home with the id of the ticket of its last node for jobs.
 const TICKET: &str = "visit.ticket";

@@ -191,7 +191,7 @@ fn follow_settings(
 /// Returns true for the recipe of a job, whose ticket is that of the variable, and not of the command line.
 pub(crate) fn is_job(args: &JoinArgs) -> bool {
     let is_from_variable =
-        std::env::var(visit::TICKET_VARIABLE).is_ok_and(|it| it == args.ticket.concat());
+        std::env::var(job_home::TICKET_VARIABLE).is_ok_and(|it| it == args.ticket.concat());
     args.ephemeral && (args.detach || args.detached) && is_from_variable
 }
 

@@ -19,15 +19,13 @@ use mesh_protocol::wire::admission::{Roles, Ticket};
 use mesh_store::files;
 use rustix::process::{Signal, getpid, kill_process};
 
-use super::{counted, detach, job_home, members, stop};
+use super::job_home::{self, TICKET_VARIABLE};
+use super::{counted, detach, members, stop};
 use crate::args::{WorkArgs, spelling};
 use crate::config::{self, BuildFlags, BuildSettings, Config, Origin, home};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::stderr;
-
-/// Variable with a ticket.
-pub(crate) const TICKET_VARIABLE: &str = "MESH_TICKET";
 
 /// Default name of a job. The admin appends the id of the ticket.
 pub(super) const NAME: &str = "ci@";

@@ -311,6 +311,26 @@ fn a_crate_that_embeds_generated_data_is_shared_although_it_asks_for_places() {
 }
 
 #[test]
+fn the_users_of_a_fetched_crate_are_shared_although_its_macro_reads_a_file() {
+    let mut files = workspace(["1", "1", "reads::manifest!()"], "");
+    let manifest =
+        "package = { name = 'reads', version = '1.0.0', edition = '2021' }\nlib.proc-macro = true";
+    let code = r#"use proc_macro::TokenStream as T; #[proc_macro] pub fn manifest(_: T) -> T {
+        let path = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/Cargo.toml";
+        format!("{:?}", std::fs::read_to_string(path).unwrap()).parse().unwrap() }"#;
+    for (path, text) in &mut files {
+        *text = text.replace("cp -r ../used", "cp -r ../used ../reads");
+        text.extend((path == "used/Cargo.toml").then_some("dependencies.reads = '1'"));
+    }
+    files.extend(owned(&[
+        ("reads/Cargo.toml", manifest),
+        ("reads/.cargo-checksum.json", r#"{"files":{}}"#),
+        ("reads/src/lib.rs", code),
+    ]));
+    assert_eq!(compare("true", &files, RUN), (0, 3));
+}
+
+#[test]
 fn drawn_crates_see_the_paths_of_a_plain_build() {
     let mut random = Random::new();
     let values = [

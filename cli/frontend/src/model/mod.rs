@@ -25,6 +25,7 @@ use crate::reason::{LocalReason, PlanResult};
 use crate::tool::{Tool, is_linter};
 use crate::toolchain::probe::ToolBinary;
 use configure_probe::{check_place, check_probe, check_temporary};
+pub(crate) use rustc::installation_maps;
 pub use rustc::{JOBSERVER, width_argument};
 
 /// Option that enables colours in the thunk of a compile, if `strip_colour_unless_tty` is set.

@@ -23,6 +23,7 @@ use mesh_protocol::relocation::{RUST_ARCHIVE, RUST_DEPENDENCIES, RUST_METADATA};
 use self::clippy::Clippy;
 pub use self::expansion::JOBSERVER;
 use self::expansion::Reads;
+pub(crate) use self::paths::installation_maps;
 pub use self::width::width_argument;
 use super::gcc;
 use crate::call::rustc::{Arguments, Product, library_name, parse, remove_incremental};

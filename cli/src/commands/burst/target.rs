@@ -10,7 +10,7 @@ use super::invocation;
 use super::{kubernetes, slurm};
 use crate::args::{BurstArgs, JoinArgs, Target};
 use crate::commands::ephemeral;
-pub(super) use crate::commands::visit::TICKET_VARIABLE;
+pub(super) use crate::commands::job_home::TICKET_VARIABLE;
 use crate::commands::xargs::line_of;
 use crate::config::{Config, JoinSettings};
 use crate::error::CliError;

@@ -119,8 +119,10 @@ fn a_local_call_becomes_the_real_tool() {
         call.env("PATH", "linked").arg("-c");
         call.arg(format!("echo $0 $PATH ${{{SOCKET_VARIABLE}:+set}}; exit 7"));
         let (file, name) = (PathBuf::from("/bin/sh"), None);
-        let (output, _, after) =
-            world.answered(call, Answer::Tool(RealTool { file, name, scrub, is_watched }));
+        let (output, _, after) = world.answered(
+            call,
+            Answer::Tool(RealTool { file, name, further: vec![], scrub, is_watched }),
+        );
         assert_eq!(output.status.code(), Some(7));
         let name = world.path("links/gcc");
         let said = format!("through its own stream\n{} {seen}\n", name.display());
@@ -136,7 +138,7 @@ fn a_killed_or_missing_tool_has_the_status_of_a_shell() {
         let mut call = world.command(world.link("gcc"));
         call.args(["-c", "kill $$"]);
         let (file, name) = (PathBuf::from(file), Some("another".to_owned()));
-        let tool = RealTool { file, name, scrub: None, is_watched: true };
+        let tool = RealTool { file, name, further: vec![], scrub: None, is_watched: true };
         let (output, _, after) = world.answered(call, Answer::Tool(tool));
         assert_eq!((output.status.code(), after), (Some(i32::from(code)), vec![code]));
         assert_eq!(text(&output.stderr), words);
@@ -165,12 +167,13 @@ fn a_launcher_is_called_with_the_tool_as_its_first_argument() {
     let output = world.command(&launcher).args(["/bin/echo", "real"]).output().unwrap();
     assert_eq!((output.status.code(), text(&output.stdout)), (Some(0), "real\n"));
     let mut call = world.command(&launcher);
-    call.args(["/bin/sh", "-c", "echo $0"]);
+    call.args(["/bin/sh", "-c", "echo $0, $*"]);
     let (file, name) = (PathBuf::from("/bin/sh"), None);
-    let tool = RealTool { file, name, scrub: None, is_watched: false };
+    let further = vec!["one more".to_owned(), "last".to_owned()];
+    let tool = RealTool { file, name, further, scrub: None, is_watched: false };
     let (output, request, _) = world.answered(call, Answer::Tool(tool));
-    assert_eq!(request.arguments, ["/bin/sh", "-c", "echo $0"]);
-    assert_eq!(text(&output.stdout), "through its own stream\n/bin/sh\n");
+    assert_eq!(request.arguments, ["/bin/sh", "-c", "echo $0, $*"]);
+    assert_eq!(text(&output.stdout), "through its own stream\none more, last\n");
 }
 
 /// A GCC driver starts programs for a call that was decided already.

@@ -64,6 +64,8 @@ pub(crate) struct RealTool {
     pub(crate) file: PathBuf,
     /// Its `argv[0]`; `None` for that of the caller.
     pub(crate) name: Option<String>,
+    /// Arguments after those of the caller.
+    pub(crate) further: Vec<String>,
     /// Present if the tools that it starts are not to be interposed.
     pub(crate) scrub: Option<Scrub>,
     /// The caller runs it as a child process, and reports its exit status in one byte.
@@ -184,7 +186,8 @@ impl RealTool {
         let path = self.scrub.as_ref().and_then(|scrub| scrub.path.as_ref());
         let path = path.map(|path| format!("PATH={path}"));
         let words = [file, self.name.as_deref().unwrap_or(""), path.as_deref().unwrap_or("")];
-        Ok(words.map(|word| format!("{word}\0")).concat().into_bytes())
+        let words = words.into_iter().chain(self.further.iter().map(String::as_str));
+        Ok(words.flat_map(|word| word.bytes().chain([0])).collect())
     }
 }
 

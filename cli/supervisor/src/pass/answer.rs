@@ -48,8 +48,8 @@ const OWNER_ACCESS: u32 = 0o600;
 pub(crate) enum CallReply {
     /// The call is complete.
     Done(Done),
-    /// The caller becomes the tool at this path.
-    Local(String),
+    /// The caller becomes the tool at this path, with these further arguments.
+    Local(String, Vec<String>),
     /// The caller runs the tool at this path, and reports its exit status, because the sandbox
     /// failed.
     Report { program: String, reason: String },
@@ -101,7 +101,7 @@ impl Answerer<'_> {
                     LocalCause::Caller,
                     reason,
                 );
-                return CallReply::Local(file);
+                return CallReply::Local(file, Vec::new());
             }
         }
         let Some(program) = found else {
@@ -165,7 +165,7 @@ impl Answerer<'_> {
     fn local(&self, call: &Call, pid: Pid, cause: LocalCause, reason: impl Display) -> CallReply {
         self.pass.own_local_call(call, pid);
         self.pass.context.local_calls.report(Some(pid), &call.arguments, cause, reason);
-        CallReply::Local(text(&call.program))
+        CallReply::Local(text(&call.program), Vec::new())
     }
 
     fn answer_planned(
@@ -179,12 +179,12 @@ impl Answerer<'_> {
         match planned {
             Ok((planned, parts)) => self.step(call, Asked { key, planned, parts, origin }),
             Err(Refusal::Local(reason)) => {
-                let reply = self.local(
-                    call,
-                    origin.pid,
-                    cause_of(call, &reason, LocalCause::Unmodelled),
-                    &reason,
-                );
+                let (pid, cause) = (origin.pid, cause_of(call, &reason, LocalCause::Unmodelled));
+                let mut reply = self.local(call, pid, cause, &reason);
+                if let CallReply::Local(_, further) = &mut reply {
+                    let files = TeamFiles { pass: self.pass, call, pid };
+                    *further = self.pass.context.frontends.local_options(call, &reason, &files);
+                }
                 let error = match reason {
                     LocalReason::Failed(problem) => Some((ErrorKind::Io, problem)),
                     LocalReason::DiskFull(problem) => Some((ErrorKind::Full, problem)),

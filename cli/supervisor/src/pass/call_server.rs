@@ -16,7 +16,7 @@ use rustix::net::Shutdown;
 use super::answer::{Answerer, CallReply};
 use super::real_tool::ToolCaller;
 use super::{CurrentPass, Pass};
-use crate::interpose::protocol::{self, Answer};
+use crate::interpose::protocol::{self, Answer, RealTool};
 
 /// Number of idle threads at which a thread ends after its call.
 const IDLE_THREADS_MAX: usize = 8;
@@ -89,8 +89,8 @@ fn serve_call(socket: &UnixStream, pass: &Arc<Pass>, pid: Pid) {
     let call = request.arguments.join(" ");
     match (Answerer { pass }).answer(request, streams, pid) {
         CallReply::Done(done) => drop(protocol::send_answer(socket, &Answer::Done(done))),
-        CallReply::Local(program) => {
-            let tool = caller.become_tool(&pass.context, &program, false);
+        CallReply::Local(program, further) => {
+            let tool = RealTool { further, ..caller.become_tool(&pass.context, &program, false) };
             drop(protocol::send_answer(socket, &Answer::Tool(tool)));
         }
         // Waits for the end of the caller.

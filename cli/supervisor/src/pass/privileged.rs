@@ -60,7 +60,7 @@ impl Answerer<'_> {
         mesh_watch::set_umask(&mut command, request.umask);
         let Some(Ok(child)) = is_unconfined(caller).then(move || command.spawn()) else {
             // The caller meets the error itself.
-            return CallReply::Local(program.to_owned());
+            return CallReply::Local(program.to_owned(), Vec::new());
         };
         self.pass.privileged.add(caller);
         let status =

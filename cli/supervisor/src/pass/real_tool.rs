@@ -57,7 +57,8 @@ impl ToolCaller {
         let scrub = interpreter::named_by(path)
             .is_none()
             .then(|| Scrub { path: self.path_without_links(context) });
-        RealTool { file: hidden.unwrap_or_else(|| path.to_owned()), name, scrub, is_watched }
+        let file = hidden.unwrap_or_else(|| path.to_owned());
+        RealTool { file, name, further: Vec::new(), scrub, is_watched }
     }
 
     /// Returns `PATH` without our directories of links, if there are any. clang finds some installations by `PATH`.

@@ -16,8 +16,8 @@ use mesh_protocol::codec::Message as _;
 use mesh_protocol::wire::summaries::Summary;
 use thiserror::Error;
 
-use self::bucket::{LOW_BITS, Name};
 pub(super) use self::bucket::entries;
+use self::bucket::{LOW_BITS, Name};
 pub(super) use self::files::IndexFiles;
 use self::sled::Database;
 use super::log::Position;

@@ -180,8 +180,19 @@ impl Crate<'_> {
             .into_iter()
             .filter(|(old, _)| !stays || *old == root);
         let maps = maps.chain(relative.iter().map(|(old, new)| (*old, new.as_str())));
-        Ok(maps.map(|(old, new)| format!("--remap-path-prefix={old}={new}")).collect())
+        Ok(maps.map(option_of).collect())
     }
+}
+
+fn option_of((old, new): (&str, &str)) -> String {
+    format!("--remap-path-prefix={old}={new}")
+}
+
+/// Returns the options that replace the paths of the toolchain and of Cargo's packages.
+pub(crate) fn installation_maps(mut context: Context<'_>) -> Vec<String> {
+    context.move_installations();
+    let directories = context.view.installations().directories();
+    directories.map(|(directory, kind)| option_of((directory, kind.mapped_path()))).collect()
 }
 
 /// Returns true if this rustc is known to keep the place of generic code relative when another crate instantiates it.
