@@ -391,3 +391,20 @@ fn a_command_that_comes_back_counts_once_and_as_no_thunk() {
     assert_eq!((summary.steps(), summary.unfinished), (Counts { run: 1, ..Counts::default() }, 0));
     assert_eq!(summary.notes(), ["1 command had to run here: why"]);
 }
+
+#[test]
+fn a_step_counts_once_whichever_of_its_names_a_member_knows_first() {
+    let mut world = World::new(echo);
+    let names = ["planned", "with values", "relocated"].map(|label| world.thunk(label, None));
+    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+        let mut state = new();
+        state.plan(names[0], "gcc a.c");
+        for pair in names.windows(2) {
+            state.add(state.began, &Event::Graph(ThunkEvent::Substituted(pair[0], pair[1])));
+        }
+        for at in order {
+            state.reuse(names[at]);
+            assert_eq!((state.counts().thunks, state.counts().reused), (1, 1), "{order:?}");
+        }
+    }
+}

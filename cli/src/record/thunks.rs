@@ -41,8 +41,9 @@ struct Name {
     /// True if a tool call asked for this name, and was counted.
     asked: bool,
     end: Option<ThunkEnd>,
-    /// The thunk that has taken its place.
+    /// The thunk that has taken its place, and the shares that went there.
     variant: Option<ThunkName>,
+    passed: u64,
     label: Label,
     /// Member that ran it for the node.
     ran: Option<Option<PeerId>>,
@@ -172,6 +173,7 @@ impl Thunks {
         let replaced = self.need(name);
         replaced.variant = Some(by);
         let shares = std::mem::take(&mut replaced.shares);
+        replaced.passed = shares;
         let Label { description, tool, planned } = replaced.label.clone();
         let label = &mut self.names.entry(by).or_default().label;
         label.description = label.description.take().or(description);
@@ -201,9 +203,24 @@ impl Thunks {
         }
     }
 
+    /// Removes the shares of a name from its variant, unless they were counted there. Returns their number.
+    fn recall(&mut self, name: ThunkName) -> u64 {
+        let (count, mut last) = (self.need(name).passed, name);
+        for _ in 1..VARIANTS_MAX {
+            last = self.unfinished(last).and_then(|it| it.variant).unwrap_or(last);
+        }
+        let Some(holder) = self.unfinished(last).filter(|_| last != name) else { return 0 };
+        let count = count.min(holder.shares);
+        holder.shares -= count;
+        count
+    }
+
     fn end(&mut self, name: ThunkName, end: ThunkEnd) {
+        // A member may know the result under this name while its variant is still looked up.
+        let recalled = if end == ThunkEnd::Reused { self.recall(name) } else { 0 };
         let known = self.need(name);
         if known.end.is_none() {
+            known.shares += recalled;
             known.end = Some(end);
             if let Some(others) = std::mem::take(&mut known.shares).checked_sub(1) {
                 self.changes.push((name, end, 1));

@@ -11,7 +11,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use mesh_protocol::codec::Message as _;
 use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
-use mesh_protocol::relocation::COMMON_ROOT;
+use mesh_protocol::relocation::common_root;
 use mesh_protocol::thunk::{Reduction, Thunk};
 use mesh_protocol::wire::copies::RunMark;
 
@@ -72,7 +72,7 @@ pub(crate) fn file(store: &Store, result: &Reduction) -> BTreeSet<Hash> {
     if let Some(thunk) = peek_thunk(store, result.thunk) {
         let paths = thunk.spec().outputs.values().map(|it| it.path.as_str());
         all.extend(
-            paths.filter(|it| !it.starts_with(COMMON_ROOT)).map(|it| Topic::Output(it).hash()),
+            paths.filter(|it| !it.starts_with(common_root())).map(|it| Topic::Output(it).hash()),
         );
         all.extend(thunk.dependencies().iter().map(|it| Topic::Input(it.thunk).hash()));
     }

@@ -168,6 +168,7 @@ impl Keeper {
             for copy in wanted.iter().filter(|it| store.is_complete(&it.reduction)) {
                 if !keeper.has(copy.id()) {
                     keeper.copies.hold(store, copy);
+                    keeper.copies.taken.lock().insert(copy.id().fingerprint(), ());
                 }
             }
             ids.into_iter().map(|id| keeper.has(id)).collect()
@@ -195,7 +196,12 @@ impl Keeper {
         if all.is_empty() || count(store) && fits(&all, ROOMY_PERCENT) {
             return all;
         }
-        all.retain(|copy| now_s().saturating_sub(copy.made_s) < limits::COPY_FRESH.s());
+        // One that had to go would now displace the newer ones for which it went.
+        let was_here =
+            |it: &Attestation| self.copies.taken.lock().contains_key(&it.id().fingerprint());
+        all.retain(|it| {
+            now_s().saturating_sub(it.made_s) < limits::COPY_FRESH.s() && !was_here(it)
+        });
         let left = room.checked_sub(all.iter().map(bytes_of).sum());
         let reduce = || left.is_some_and(|left| store.reduce_to(left).unwrap_or(false));
         // The session of this node protects the copies of the last hours, until it is asked for their space.

@@ -23,6 +23,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use hashlink::LruCache;
 use mesh_protocol::disclosure::Readers;
 use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
@@ -106,6 +107,8 @@ pub(super) struct Copies {
     withdrawals: Mutex<Withdrawals>,
     /// False while the store has had no copy.
     has_any: AtomicBool,
+    /// Fingerprints of the latest copies that this node has taken for others.
+    taken: Mutex<LruCache<u64, ()>>,
     keeps_all: bool,
     started: Instant,
     is_leaving: AtomicBool,
@@ -337,6 +340,7 @@ impl Records {
                 ),
                 withdrawals,
                 has_any: summary_of(store).days().next().is_some().into(),
+                taken: Mutex::new(LruCache::new(limits::COPIES_KEPT)),
                 keeps_all,
                 started: Instant::now(),
                 is_leaving: AtomicBool::new(false),

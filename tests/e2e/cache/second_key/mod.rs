@@ -59,7 +59,7 @@ fn a_compile_with_warnings_is_shared_between_colours_and_build_directories() {
         let files = [("build.ninja", ""), ("made.h", made)];
         checkouts.write("p", files.map(|(name, text)| (format!("{directory}/{name}"), text)));
         let call = format!("cd {directory} && gcc -Wall {options} -I$PWD -c {}", source.display());
-        let meshed = format!("mesh build -- sh -c '{call} 2> meshed'");
+        let meshed = format!("mesh build --report $REPORT -- sh -c '{call} 2> meshed'");
         assert_eq!(checkouts.counts(&user, "p", &meshed), wanted, "{call}");
         checkouts.said(
             &user,
