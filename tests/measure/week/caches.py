@@ -62,7 +62,8 @@ class Mesh(Plain):
         Nodes(lab, program, self.storage, first, others).wait_until_connected()
 
     def prepare(self, checkout: Path) -> None:
-        put(checkout / ".mesh.toml", "[build]", 'map-paths = "debug"')
+        if not (checkout / ".mesh.toml").exists():
+            put(checkout / ".mesh.toml", "[build]", 'map-paths = "debug"')
 
     def variables(self, person: Person, checkout: Path) -> dict[str, str]:
         return {"MESH_HOME": str(self.storage / person.name)}

@@ -99,9 +99,9 @@ class Week:
         if is_new:
             shutil.rmtree(place, ignore_errors=True)
             self.lab.run([*GIT, "clone", "--quiet", "--no-checkout", self.repository, place])
-        self.lab.run([*GIT, "checkout", "--quiet", revision], cwd=place)
-        if is_new:
-            self.way.prepare(place)
+        # A revision may add or remove a file that the way provides.
+        self.lab.run([*GIT, "checkout", "--quiet", "--force", revision], cwd=place)
+        self.way.prepare(place)
         if is_new and not self.project.crate:
             colours = f"-DCMAKE_COLOR_DIAGNOSTICS={'ON' if person.has_colours else 'OFF'}"
             options = [f"-DCMAKE_BUILD_TYPE={self.kind}", colours, *self.project.options, *self.way.options]
