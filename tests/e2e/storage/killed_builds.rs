@@ -16,8 +16,8 @@ const ROUNDS: u64 = 10;
 /// Without optimisation, to save time.
 const GOAL: &str = "make linux MYCFLAGS=-O0";
 
-/// Maximum number of names under which the memo has one step: as it was planned, and relocated.
-const NAMES: u64 = 2;
+/// Maximum number of names under which the memo has one step: as it was planned, relocated, and its second key.
+const NAMES: u64 = 3;
 
 /// Steps that depend on outputs of others: archive, index, two links. The memo may have each under one more
 /// name, with the names of those outputs filled in.
