@@ -6,6 +6,7 @@
 
 use std::ffi::OsString;
 use std::fs::File;
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -243,7 +244,9 @@ pub(super) fn stop(home: &Path) -> Result<bool, CliError> {
 pub(super) fn follow_commands(home: &Path) -> Result<(), CliError> {
     let (lock, mark) = (open(home, COMMANDS)?, home.join(ENDS_WITH_LAST));
     let follow = move || {
-        while !(mark.exists() && lock.try_lock().is_ok()) {
+        // Once a runner has removed the home, no `mesh stop` can reach this node.
+        let is_homeless = || lock.metadata().is_ok_and(|it| it.nlink() == 0);
+        while !((mark.exists() || is_homeless()) && lock.try_lock().is_ok()) {
             std::thread::sleep(LOOK_EVERY);
         }
         // The lock lasts as long as this process, so that a new command waits and then starts a node of its own.

@@ -250,6 +250,20 @@ fn neither_its_runner_nor_an_archive_keeps_the_results_of_a_revoked_ticket() {
 }
 
 #[test]
+fn the_node_of_a_job_ends_when_its_home_is_removed() {
+    let (members, checkouts, runner) = (idle_members(1), Checkouts::new(), on_loopback());
+    let (ticket, home) = (members.home(0).ok(["invite"]), checkouts.path("job"));
+    let variable = format!("MESH_HOME={}", home.display());
+    let join = format!("{variable} MESH_TICKET={ticket} mesh join --ephemeral --detach");
+    let line = format!("mkdir job; cp $MESH_HOME/config.toml job; {join}");
+    let said = checkouts.said(&runner, ".", &line);
+    assert!(said.contains("member of the mesh"), "{said}");
+    std::fs::rename(&home, checkouts.path("old")).unwrap();
+    std::fs::remove_dir_all(checkouts.path("old")).unwrap();
+    mesh_tests::wait_env_processes(&variable);
+}
+
+#[test]
 fn the_node_of_a_killed_job_ends() {
     let (members, checkouts, runner) = (idle_members(1), Checkouts::new(), on_loopback());
     let ticket = members.home(0).ok(["invite"]);
