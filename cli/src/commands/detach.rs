@@ -16,6 +16,7 @@ use mesh_protocol::wire::admission::Ticket;
 use mesh_store::files;
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::job_home::TICKET_VARIABLE;
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::node_log::NodeLog;
@@ -100,7 +101,7 @@ fn launch(
     let own = std::env::current_exe().map_err(CliError::io("/proc/self/exe"))?;
     let instead = |word: OsString| if word == "--detach" { "--detached".into() } else { word };
     let mut command = Command::new(&own);
-    command.envs(ticket.map(|it| ("MESH_TICKET", it.to_string())));
+    command.envs(ticket.map(|it| (TICKET_VARIABLE, it.to_string())));
     // After `sudo -u`, the user may not even enter the directory in which the command runs.
     if directory != Path::new(".") {
         command.current_dir(directory);

@@ -32,6 +32,10 @@ fn id_of(ticket: &Ticket) -> String {
     ticket.secret.id().to_string()
 }
 
+pub(super) fn is_of_no_member(home: &Path) -> bool {
+    Membership::open(home).is_ok_and(|it| it.is_none())
+}
+
 /// Notes the ticket of the node that starts in a home.
 pub(super) fn note_ticket(home: &Path, ticket: &Ticket) -> std::io::Result<()> {
     std::fs::write(home.join(TICKET), id_of(ticket))
@@ -41,7 +45,7 @@ pub(super) fn note_ticket(home: &Path, ticket: &Ticket) -> std::io::Result<()> {
 fn running_ticket(home: &Path) -> Option<String> {
     let id = files::read(&home.join(TICKET), TICKET_BYTES_MAX).ok()?;
     ask(home, &Request::Peers).ok()??;
-    Membership::open(home).ok()?.is_none().then(|| String::from_utf8_lossy(&id).into_owned())
+    is_of_no_member(home).then(|| String::from_utf8_lossy(&id).into_owned())
 }
 
 /// Starts this command again in another home, unless this one is right for its job. Must precede all its work.

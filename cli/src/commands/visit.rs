@@ -20,7 +20,7 @@ use mesh_protocol::wire::admission::{Roles, Ticket};
 use mesh_store::files;
 use rustix::process::{Signal, getpid, kill_process};
 
-use super::job_home::{self, TICKET_VARIABLE};
+use super::job_home::{self, TICKET_VARIABLE, is_of_no_member};
 use super::{counted, detach, members, stop};
 use crate::args::{WorkArgs, spelling};
 use crate::config::{self, BuildFlags, BuildSettings, Config, Origin, home};
@@ -63,10 +63,6 @@ pub(super) fn has_empty_secret() -> bool {
         stderr::write_line(format_args!("mesh: {TICKET_VARIABLE} is empty, so this runs alone"));
     }
     is_empty
-}
-
-fn is_of_no_member(home: &Path) -> bool {
-    Membership::open(home).is_ok_and(|it| it.is_none())
 }
 
 /// Returns the ticket of this job; `None` if this is no job.
