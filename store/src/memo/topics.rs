@@ -20,7 +20,7 @@ use super::tables::{self, TOPIC_BYTES, Table, key_of};
 use crate::Store;
 use crate::store::error::StoreError;
 
-/// What several results may have in common. Outputs and inputs count if the store had the thunk when it got the result.
+/// A property that several results may share. Outputs and inputs count if the store had the thunk when it got the result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Topic<'a> {
