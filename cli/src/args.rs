@@ -5,6 +5,7 @@ mod burst;
 mod completions;
 mod config;
 mod dashboard;
+mod executor;
 mod find;
 mod force;
 mod forget;
@@ -53,6 +54,7 @@ use clap::{Args as ClapArgs, CommandFactory, FromArgMatches, Parser, Subcommand}
 pub(crate) use completions::CompletionsArgs;
 pub(crate) use config::{ConfigCheckArgs, ConfigCommand};
 pub(crate) use dashboard::DashboardArgs;
+pub(crate) use executor::{ActionArgs, BazelArgs, ExecutorArgs};
 pub(crate) use find::FindArgs;
 pub(crate) use force::ForceArgs;
 pub(crate) use forget::ForgetArgs;
@@ -217,6 +219,21 @@ pub(crate) enum Command {
   mesh test --junit report.xml build/unit_tests
   mesh test --explain pytest tests/ -- -m 'not slow'")]
     Test(TestArgs),
+    /// Run Bazel, with its actions on all members and their results in the cache of the team
+    ///
+    /// The workspace needs no change, and other members need none of its tools. Write the options of mesh first; all
+    /// later words go to Bazel. The exit status is that of Bazel.
+    #[command(after_help = "Examples:
+  mesh bazel build //...
+  mesh bazel --remote-only test //... --test_output=errors")]
+    Bazel(BazelArgs),
+    /// Serve Remote Execution for the project here, at an address that stays the same, until Ctrl-C
+    ///
+    /// This is for Pants, and for an IDE that starts Bazel itself. It prints the lines for their configuration.
+    #[command(after_help = "Examples:
+  mesh executor               on a socket that only you can open
+  mesh executor --port 8980   also on loopback, with a token")]
+    Executor(ExecutorArgs),
     /// Hand a command or a build to the mesh, which finishes it even if this machine is switched off
     ///
     /// Up to three members keep a copy of the job with all its inputs. One of them leads it, and another takes over
@@ -503,6 +520,8 @@ impl Command {
             Self::Xargs(args) => &args.pool.work,
             Self::Test(args) => &args.pool.work,
             Self::Force(args) => &args.work,
+            Self::Bazel(args) => &args.actions.work,
+            Self::Executor(args) => &args.actions.work,
             _ => return None,
         }))
     }
@@ -539,7 +558,7 @@ pub(crate) struct ServeCallsArgs {
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct ExplainArgs {
-    /// A source, or a file that a build or a command has made
+    /// A source, a file that a build or a command has made, or a target of Bazel
     #[arg(conflicts_with = "command")]
     pub(crate) file: Option<PathBuf>,
     /// Print JSON

@@ -15,6 +15,7 @@ use mesh_watch::packet::{has_socket_pairs, is_forbidden};
 use tempfile::TempDir;
 
 use crate::args::{Command, PoolArgs, WorkArgs};
+use crate::commands::actions::bazel;
 use crate::commands::job_home::TICKET_VARIABLE;
 use crate::config::{BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
@@ -112,6 +113,10 @@ pub(crate) fn adapt(command: &mut Command, start: &Path) -> Result<Option<TempDi
         return Err(confinement.refusal());
     }
     let place = confinement.go_plain(flags)?;
+    if let Command::Bazel(args) = command {
+        drop(place);
+        return bazel::exec(&args.words);
+    }
     // Scripts read the closing line of a build. Without sockets, mesh could not forward signals while it waits.
     if sockets == Sockets::Server && !confinement.lacks_sockets && !closing::is_for_people() {
         keep_here(command, false);
@@ -139,6 +144,7 @@ fn needs_of(command: &Command) -> Option<(Sockets, BuildFlags)> {
         Command::Make(_) => (Sockets::Server, BuildFlags::default()),
         Command::Build(args) => (Sockets::Server, args.into()),
         Command::Infer(args) => (Sockets::Server, args.into()),
+        Command::Bazel(args) => (Sockets::Server, (&args.actions.work).into()),
         Command::Run(args) => (Sockets::Client, args.into()),
         Command::Force(args) => (Sockets::Client, args.into()),
         Command::Xargs(args) => (Sockets::Client, of_pool(&args.pool, args.quiet)),

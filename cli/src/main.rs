@@ -153,6 +153,12 @@ fn dispatch(command: Command) -> Result<u8, CliError> {
             args.no_memo |= config::must_rerun();
             return with_store(|store| commands::test::run(store, &args, &mut Stage::Whole));
         }
+        Command::Bazel(args) => {
+            return with_store(|store| commands::actions::bazel::run(store, &args));
+        }
+        Command::Executor(args) => {
+            with_store(|store| commands::actions::executor::run(store, &args))
+        }
         Command::Submit(args) => return with_store(|store| submissions::submit::run(store, &args)),
         Command::Jobs(args) => with_store(|store| submissions::list(store, &args)),
         Command::Attach(args) => return submissions::result::attach(&args),

@@ -76,7 +76,7 @@ pub(crate) fn chain(error: &dyn Error) -> String {
 /// without control characters.
 fn error_line(store: &Store, outcome: &Outcome) -> Option<String> {
     let bytes = store.read(outcome.stderr.digest(), limits::REASON_STDERR_BYTES).ok()?;
-    let text = String::from_utf8_lossy(&bytes);
+    let text = Vec::from_iter(String::from_utf8_lossy(&bytes).lines().map(rendered)).join("\n");
     let mut lines = text.lines().filter(|line| !line.trim().is_empty());
     let error = lines.clone().find(|line| line.contains("error") || line.contains("Error"));
     let line = error.or_else(|| lines.next_back())?;
@@ -84,6 +84,12 @@ fn error_line(store: &Store, outcome: &Outcome) -> Option<String> {
     let plain = String::from_utf8_lossy(&plain);
     let kept = plain.chars().filter(|character| !character.is_control());
     Some(kept.take(limits::REASON_LINE_CHARS).collect())
+}
+
+/// Returns the text for people that a line of rustc's JSON contains. Other lines stay as they are.
+fn rendered(line: &str) -> String {
+    let message = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
+    message["rendered"].as_str().unwrap_or(line).to_owned()
 }
 
 fn reason(outcome: &Outcome) -> String {

@@ -49,7 +49,7 @@ mod tree;
 pub mod verify;
 
 pub use blob::stat_cache::NamedFile;
-pub use blob::{Incoming, ObjectReader, ReceiveResult};
+pub use blob::{Incoming, ObjectCopy, ObjectReader, ReceiveResult};
 pub use build_error::{BuildError, ErrorKind};
 pub use memo::copies::{Builder, Copies};
 pub use memo::topics::Topic;

@@ -187,7 +187,9 @@ pub fn control_groups(node: u32) -> Vec<PathBuf> {
         let entries = fs::read_dir(&directory).into_iter().flatten().flatten();
         for entry in entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())) {
             let name = entry.file_name().into_string().unwrap_or_default();
-            match launchers.contains(&name) {
+            // An earlier process with the same id may have left a group elsewhere, which nothing locks.
+            let is_locked = || fs::File::open(entry.path()).is_ok_and(|it| it.try_lock().is_err());
+            match launchers.contains(&name) && is_locked() {
                 true => found.push(entry.path()),
                 false => todo.push(entry.path()),
             }

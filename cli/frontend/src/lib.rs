@@ -137,7 +137,10 @@ impl Frontends {
         parts: &KeyParts,
         files: &dyn Files,
     ) -> Option<SecondKey> {
-        parts.key(thunk, &self.caches.essences, files)
+        parts.key(
+            thunk,
+            (&self.caches.essences, disk_cache::DiskCache(self.settings.home.as_deref()), files),
+        )
     }
 
     /// Plans a failed compile again, with all files that the compiler itself lists with `-M`. If

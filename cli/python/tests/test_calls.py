@@ -538,10 +538,10 @@ def test_commands(tmp_path, monkeypatch):
     assert (done.returncode, done.stdout) == (0, b"a bc")
 
 
-def test_a_wrong_program_is_named(monkeypatch):
+def test_a_wrong_program_is_named(monkeypatch, tmp_path):
     monkeypatch.setenv("MESH", "")
-    monkeypatch.setenv("PATH", os.path.dirname(sys.executable))
+    monkeypatch.setenv("PATH", str(tmp_path))
     # The user may have installed mesh in ~/.local/bin, where it is found without PATH.
-    monkeypatch.setattr("mesh._program._scripts", lambda: os.path.dirname(sys.executable))
+    monkeypatch.setattr("mesh._program._scripts", lambda: str(tmp_path))
     with pytest.raises(mesh.Error, match="not in PATH"):
         list(mesh.map(str, [1]))

@@ -42,6 +42,7 @@ mod trust;
 pub use formats::marks::SECTION_MARK;
 #[doc(hidden)]
 pub use mesh_watch::packet::has_socket_pairs;
+pub use model::action::{Action, ActionEnd, ActionImage, ActionOutput};
 pub use model::block::InputBlock;
 pub use model::command::RecordedCommand;
 pub use model::fact::{Evidence, HostDependency};
@@ -63,6 +64,7 @@ pub use programs::generators;
 pub use programs::randomness::names_nondeterminism;
 pub use recorder::Recorder;
 pub use released::{BuildError, ErrorKind, names_chance};
+pub use remote::action::ActionPlanner;
 pub use remote::command::{RemoteCommand, RemoteResult};
 pub use remote::inside::run_if_asked;
 pub use remote::layout::{REPORT_TAG, command_of, occurrence_of};

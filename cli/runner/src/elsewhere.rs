@@ -52,7 +52,7 @@ struct Holders {
 
 /// Origin of the result of such a thunk.
 #[derive(Clone, Copy, Default)]
-enum Maker {
+pub(crate) enum Maker {
     #[default]
     Memo,
     /// A copy on this machine.
@@ -66,6 +66,22 @@ pub(crate) struct Offer<'a> {
     pub(crate) id: WorkId,
     pub(crate) command: &'a RecordedCommand,
     pub(crate) items: &'a Items,
+}
+
+/// An offer whose thunk stops if its caller gives up.
+struct OpenOffer<'a> {
+    elsewhere: &'a Elsewhere,
+    session: &'a Session,
+    name: ThunkName,
+}
+
+impl Drop for OpenOffer<'_> {
+    fn drop(&mut self) {
+        if self.elsewhere.offers.lock().remove(&self.name).is_some() {
+            let (driver, name) = (self.session.driver().clone(), self.name);
+            tokio::spawn(async move { driver.abandon(name).await });
+        }
+    }
 }
 
 /// End of a command, or the reason why it comes back.
@@ -184,7 +200,7 @@ impl Elsewhere {
                 Err(reason) => return refused(reason),
             };
             let is_known = self.store.find_reduction(planned.name)?.is_some();
-            let maker = match self.force(offer, &mut planned).await {
+            let maker = match self.force((offer.session, offer.id), &mut planned).await {
                 Ok(maker) => maker,
                 Err(reason) => return Ok(Err((Return::NoResult, reason))),
             };
@@ -208,9 +224,9 @@ impl Elsewhere {
     }
 
     /// Forces the thunk of a command, and answers its queries meanwhile.
-    async fn force(
+    pub(crate) async fn force(
         &self,
-        offer: &Offer<'_>,
+        (session, id): (&Session, WorkId),
         command: &mut RemoteCommand,
     ) -> Result<Maker, OnlyHere> {
         let name = command.name;
@@ -218,20 +234,28 @@ impl Elsewhere {
         let answerer = answerer.map_err(|error| OnlyHere::NoResult(error.to_string()))?;
         let output = OutputRef { thunk: name, tag: command.tag.clone() };
         self.offers.lock().insert(name, Holders::default());
-        let offered = offer.session.driver().offer(offer.id, Arc::clone(&command.thunk), output);
+        let _open = OpenOffer { elsewhere: self, session, name };
+        let offered = session.driver().offer(id, Arc::clone(&command.thunk), output);
         let answer = tokio::select! {
             biased;
             answer = offered => answer.map_err(|error| error.reason.to_string()),
             Err(error) = answerer.serve(|query| command.answer(query)) => Err(error.to_string()),
         };
         let Holders { leased, maker } = self.offers.lock().remove(&name).unwrap_or_default();
-        leased.into_iter().for_each(|member| offer.session.reporter.sent(member, command));
+        // The node reports no run for a failure that it has tried to confirm.
+        let maker = match (maker, &leased[..]) {
+            (Maker::Memo, [first, rest @ ..]) if rest.iter().all(|it| it == first) => {
+                Maker::Member(*first)
+            }
+            _ => maker,
+        };
+        leased.into_iter().for_each(|member| session.reporter.sent(member, command));
         answer
             .map(|_| maker)
             .map_err(|text| command.refusal.clone().unwrap_or(OnlyHere::NoResult(text)))
     }
 
-    fn name_of(&self, maker: Maker) -> Option<String> {
+    pub(crate) fn name_of(&self, maker: Maker) -> Option<String> {
         let member = match maker {
             Maker::Memo => return Some("another member".to_owned()),
             Maker::Own => return None,

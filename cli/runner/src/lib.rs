@@ -8,6 +8,7 @@
 //!
 //! [`mesh_protocol::sched::offload`] decides where work goes. All views derive from the [events](mesh_events::Event).
 
+mod action;
 mod command;
 mod deferring;
 mod elsewhere;
@@ -23,6 +24,7 @@ mod turn;
 pub mod workers;
 pub mod xargs;
 
+pub use action::{ActionRun, Actions, Images};
 pub use command::{Attempts, Caller, Command, Inline};
 pub use deferring::{Deferred, Stage};
 pub use item::{Items, Part};

@@ -19,7 +19,7 @@ pub fn recorder(store: &Store, home: &Path, rule: &Arc<Rule>) -> Recorder {
 
 /// The node of a home. Without one, or with one of release 0.1.0, nothing is found.
 #[derive(Debug)]
-struct ThroughNode(PathBuf, Arc<Rule>);
+pub(crate) struct ThroughNode(pub(crate) PathBuf, pub(crate) Arc<Rule>);
 
 impl Exchange for ThroughNode {
     fn find(&self, name: ThunkName) -> Vec<Published> {

@@ -1,11 +1,14 @@
 //! The place of one command in its session.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use mesh_events::Event;
+use mesh_events::{CommandEnd, Event};
 use mesh_node::driver::Place;
 use mesh_protocol::sched::offload::{Ending, Input, Need, Return, WorkId};
-use mesh_recorder::{BuildError, OnlyHere, RecordOptions, RecordedCommand, RecordedEnd, Recorder};
+use mesh_recorder::{
+    BuildError, OnlyHere, RecordOptions, RecordedCommand, RecordedEnd, Recorder, RemoteCommand,
+};
 use tokio::sync::mpsc;
 
 use crate::elsewhere::Offer;
@@ -23,13 +26,24 @@ pub struct Turn {
     places: mpsc::UnboundedReceiver<Place>,
     placed: Instant,
     ending: Ending,
+    /// True once the user has got a reason why it runs here.
+    is_explained: AtomicBool,
 }
 
 impl Turn {
     pub(crate) fn new(session: &Session, need: Need, items: Items) -> Self {
         let (id, places) = session.board().enter(need);
         let session = session.clone();
-        Self { session, id, need, items, places, placed: Instant::now(), ending: Ending::NotRun }
+        Self {
+            session,
+            id,
+            need,
+            items,
+            places,
+            placed: Instant::now(),
+            ending: Ending::NotRun,
+            is_explained: false.into(),
+        }
     }
 
     /// Waits for a place. Returns nothing if the command will not run.
@@ -60,9 +74,37 @@ impl Turn {
             .ok())
     }
 
+    /// Forces the thunk of an offered command that its caller has planned. Returns the other member that has run it.
+    pub(crate) async fn force(
+        &self,
+        command: &mut RemoteCommand,
+    ) -> Result<Option<String>, OnlyHere> {
+        let elsewhere = self.session.elsewhere.as_ref().expect("only a session with a node offers");
+        Ok(elsewhere.name_of(elsewhere.force((&self.session, self.id), command).await?))
+    }
+
+    /// Reports why work needs more than a place on this machine, unless it has come back with a reason.
+    pub(crate) fn explain_plain_run(&self, reason: &OnlyHere) {
+        if !self.is_explained.load(Ordering::Relaxed) {
+            self.session.reporter.returned(None, reason, false);
+        }
+    }
+
+    /// Reports the end of work that is no recorded command.
+    pub(crate) fn conclude(&mut self, end: CommandEnd) {
+        let time = self.placed.elapsed().into();
+        self.ending = Ending::Ran(time);
+        self.session.reporter.events.emit(&Event::CommandEnded(CommandEnd {
+            id: Some(self.id),
+            time,
+            ..end
+        }));
+    }
+
     pub(crate) fn come_back(&self, way: Return, reason: &OnlyHere) {
         let is_expected = self.session.board().query(|machine| machine.is_expected_back(self.id));
         self.session.reporter.returned(Some(self.id), reason, is_expected);
+        self.is_explained.fetch_or(!is_expected, Ordering::Relaxed);
         self.session.board().apply(Input::Returned(self.id, way));
     }
 

@@ -6,7 +6,7 @@ Run builds and other commands on the idle machines of a team, and cache results
 
 Usage: mesh [-C DIR] COMMAND [OPTIONS]
 
-Build     make, build              run make, or any build, on all members
+Build     make, bazel, build       run make, Bazel or any build on all members
           ninja, cmake, cargo      the same for these tools, and for meson
           cc, install-links        wrap a compiler, as ccache does
           explain, stats, forget   see why steps ran, and cache hits; rerun one
@@ -37,7 +37,7 @@ mod tests {
         let mut listed = Vec::from_iter(table.flat_map(|line| line[10..35].trim().split(", ")));
         listed
             .extend(["infer", "force", "thunk", "log", "put", "get", "find", "cat", "ls", "store"]);
-        listed.extend(["toolchain", "image", "function", "completions", "manual"]);
+        listed.extend(["toolchain", "image", "function", "executor", "completions", "manual"]);
         let command = crate::args::definition();
         let shown = command.get_subcommands().filter(|it| !it.is_hide_set());
         let mut all = Vec::from_iter(shown.map(|it| it.get_name()));

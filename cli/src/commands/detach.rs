@@ -29,17 +29,29 @@ const READY: &str = "ready ";
 pub(super) const RESUME_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Starts the process for the words of a `mesh join --detach`, and waits until it has joined or ended. Its log is in
-/// `home`, even if it is ephemeral and has its state elsewhere.
+/// `home`, even if it is ephemeral and has its state elsewhere. `ticket` has the words of its ticket.
 pub(crate) fn start(
     home: &Path,
     words: impl IntoIterator<Item = OsString>,
+    ticket: &[String],
     ephemeral: bool,
 ) -> Result<(), CliError> {
     if !ephemeral {
         // Fails if a node runs, before its log is touched.
         with_home_locked(home, || Ok(()))?;
     }
-    launch(home, words, Path::new("."), Wait::default(), &mut |line| stderr::write_line(line))
+    let (mut words, mut wait) = (Vec::from_iter(words), Wait::default());
+    // Every user can read the words of a process for as long as it runs.
+    if let Some(at) = ticket.first().and_then(|first| words.iter().rposition(|it| **it == **first))
+    {
+        let is_in_variable = std::env::var(TICKET_VARIABLE).is_ok_and(|it| it == ticket.concat());
+        wait.input = (!is_in_variable).then(|| ticket.join(" "));
+        // Options may stand between its pieces.
+        let (mut rest, mut pieces) = (words.split_off(at), ticket.iter().peekable());
+        rest.retain(|word| pieces.next_if(|piece| **word == ***piece).is_none());
+        words.extend(wait.input.as_ref().map(|_| "-".into()).into_iter().chain(rest));
+    }
+    launch(home, words, Path::new("."), wait, &mut |line| stderr::write_line(line))
 }
 
 /// Like [`start`], in this directory and without messages. Ends the process if it has not joined in time.
@@ -69,7 +81,12 @@ pub(super) fn start_with_ticket(
     };
     loop {
         let (ticket, has_next) = (all.next(), all.peek().is_some());
-        let wait = Wait { deadline: Some(Instant::now() + patience), ticket, tries_once: has_next };
+        let wait = Wait {
+            deadline: Some(Instant::now() + patience),
+            ticket,
+            tries_once: has_next,
+            input: None,
+        };
         match launch(home, words.iter().cloned(), directory, wait, &mut show) {
             Err(error) if has_next && error.code() == exit::UNAVAILABLE => {}
             ended => return ended,
@@ -85,13 +102,15 @@ struct Wait {
     ticket: Option<Ticket>,
     /// True if the first failed attempt ends it.
     tries_once: bool,
+    /// Its standard input.
+    input: Option<String>,
 }
 
 fn launch(
     home: &Path,
     words: impl IntoIterator<Item = OsString>,
     directory: &Path,
-    Wait { mut deadline, ticket, tries_once }: Wait,
+    Wait { mut deadline, ticket, tries_once, input }: Wait,
     show: &mut dyn FnMut(&str),
 ) -> Result<(), CliError> {
     files::create_private_directory(home).map_err(CliError::io(home))?;
@@ -108,11 +127,15 @@ fn launch(
     }
     let mut child = mesh_watch::inherit_only_streams(&mut command)
         .args(words.into_iter().map(instead))
-        .stdin(Stdio::null())
+        .stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() })
         .stdout(Stdio::piped())
         .stderr(file)
         .spawn()
         .map_err(CliError::io(&own))?;
+    if let Some((mut stdin, input)) = child.stdin.take().zip(input) {
+        // A process that has ended has left its reason in the log.
+        let _ = stdin.write_all(input.as_bytes());
+    }
     let (sender, lines) = mpsc::sync_channel(0);
     let stdout = child.stdout.take().map(BufReader::new);
     // Ends with the last line, so that this process has one thread again.

@@ -1,8 +1,8 @@
 //! The temporary state of an ephemeral node, and the report of a node's life.
 
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Instant;
 
@@ -41,8 +41,7 @@ impl TemporaryHome {
                 let _ = std::fs::remove_dir_all(entry.path());
             }
         }
-        let private = Permissions::from_mode(0o700);
-        let directory = tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir()?;
+        let directory = mesh_store::files::private_temporary(PREFIX).tempdir()?;
         // It gets its name when it is locked.
         let lock = NamedTempFile::new_in(&directory)?;
         lock.as_file().lock()?;

@@ -34,7 +34,7 @@ pub(crate) fn run(args: &InitArgs) -> Result<(), CliError> {
     }
     if args.invite {
         let again = "the mesh exists: continue with `mesh join --detach` and `mesh invite`";
-        detach::start(&home, ["join".into(), "--detach".into()], false)
+        detach::start(&home, ["join".into(), "--detach".into()], &[], false)
             .inspect_err(|_| stderr::write_line(format_args!("mesh: {again}")))?;
         resume::arrange(&home);
         return invite::run(&InviteArgs::default());

@@ -81,7 +81,7 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
             return Visit::begin_until_stop(&ticket);
         }
         visit::clear_mark(&home);
-        detach::start(&home, std::env::args_os().skip(1), args.ephemeral)?;
+        detach::start(&home, std::env::args_os().skip(1), &args.ticket, args.ephemeral)?;
         if !args.ephemeral
             && args.max_lifetime.is_none()
             && settings.idle_exit.value == IdleExit::Never

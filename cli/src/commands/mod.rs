@@ -1,5 +1,6 @@
 //! Implementations of the commands, one file for each, and the code that they share.
 
+pub(crate) mod actions;
 pub(crate) mod archive;
 pub(crate) mod build;
 pub(crate) mod burst;

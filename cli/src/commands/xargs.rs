@@ -317,7 +317,7 @@ pub(super) fn line_of(words: &[impl AsRef<OsStr>]) -> String {
     mesh_runner::xargs::line_of(words).to_string_lossy().into_owned()
 }
 
-struct Totals(Counts);
+pub(super) struct Totals(pub(super) Counts);
 
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -56,6 +56,8 @@ impl Calls {
                 let reason = (*cause, text.clone());
                 if summary.returned.len() < RETURNS_KEPT || summary.returned.contains_key(&reason) {
                     *summary.returned.entry(reason).or_default() += 1;
+                } else {
+                    summary.other_returns += 1;
                 }
             }
             Event::CommandEnded(end) => {

@@ -191,6 +191,8 @@ pub(crate) struct Summary {
     pub(crate) uncacheable: BTreeMap<String, u64>,
     /// Commands that came back, by the first reasons.
     pub(crate) returned: BTreeMap<(ReturnCause, String), u64>,
+    /// Those that came back for further reasons.
+    pub(crate) other_returns: u64,
     /// Commands in which a signal may have made a watched call fail.
     pub(crate) disturbed: u64,
     /// Calls by the name of their tool.
@@ -300,6 +302,10 @@ impl Summary {
                 "{} had to run here: {reason}{hint}",
                 counted(*count, "command")
             )));
+        }
+        if self.other_returns > 0 {
+            let commands = counted(self.other_returns, "more command");
+            notes.push(format!("{commands} had to run here for other reasons"));
         }
         let unconfirmed =
             self.uncacheable.iter().filter(|(reason, _)| reason.contains("--repeatable"));

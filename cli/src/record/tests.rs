@@ -393,6 +393,17 @@ fn a_command_that_comes_back_counts_once_and_as_no_thunk() {
 }
 
 #[test]
+fn commands_that_come_back_are_counted_beyond_the_reasons_that_are_shown() {
+    let mut state = new();
+    for number in 0..11 {
+        let (cause, text) = (mesh_events::ReturnCause::Network, number.to_string());
+        state.add(state.began, &Event::CommandReturned { id: None, cause, text });
+    }
+    let notes = state.counts().command_notes();
+    assert_eq!(notes[8..], ["3 more commands had to run here for other reasons"]);
+}
+
+#[test]
 fn a_step_counts_once_whichever_of_its_names_a_member_knows_first() {
     let mut world = World::new(echo);
     let names = ["planned", "with values", "relocated"].map(|label| world.thunk(label, None));

@@ -35,7 +35,7 @@ use crate::record::{Entry, Record, Setting, Summary, Unit};
 /// Minimum interval between two readings of the idle time, which the kernel counts in steps of 10 ms.
 const IDLE_READ_EVERY: Duration = Duration::from_millis(20);
 
-/// Time without single calls after which the next one begins another build.
+/// Pause in a series after which the next work begins another build.
 const BUILDS_APART: Duration = Duration::from_secs(10);
 
 /// The record of a session, with the views that follow it. Clones share them.
@@ -45,8 +45,9 @@ pub(crate) struct Account(Arc<Mutex<Books>>);
 struct Books {
     record: Record,
     idle_read: Option<Instant>,
-    /// Time at which the record was closed. Only single calls arrive later, and begin another one.
     closed: Option<Instant>,
+    /// True if work that arrives after the record was closed begins another one.
+    is_series: bool,
     timeline: Option<TimelineWriter>,
     trace: Option<(PathBuf, Trace)>,
     report: Option<(PathBuf, Traffic)>,
@@ -99,6 +100,7 @@ impl Account {
             record: Record::new(now, setting),
             idle_read: None,
             closed: None,
+            is_series: false,
             timeline: None,
             trace: args.trace.clone().map(|path| {
                 let history = home::directory().map(|home| saved_history(&home));
@@ -123,6 +125,24 @@ impl Account {
         let mut books = self.0.lock();
         books.timeline = Some(TimelineWriter::new(home, "single calls", root, books.record.began));
         books.record.setting.has_single_calls = true;
+        books.is_series = true;
+    }
+
+    /// Lets work after each end begin another record. Returns false if a report or a trace needs one record of all work.
+    pub(crate) fn begin_series(&self) -> bool {
+        let mut books = self.0.lock();
+        books.is_series = books.report.is_none() && books.trace.is_none();
+        books.is_series
+    }
+
+    /// Shows the steps that run in this process.
+    pub(crate) fn show_here(&self, names: &[String]) {
+        let books = &mut *self.0.lock();
+        books
+            .timeline
+            .iter_mut()
+            .filter(|_| books.closed.is_none())
+            .for_each(|it| it.show_here(names));
     }
 
     /// Returns the receiver of the session's events.
@@ -193,7 +213,7 @@ impl Books {
     fn add(&mut self, event: &Event) {
         let now = Instant::now();
         if let Some(closed) = self.closed {
-            if !self.record.setting.has_single_calls || matches!(event, Event::LocalCallEnded(_)) {
+            if !self.is_series || matches!(event, Event::LocalCallEnded(_)) {
                 return;
             }
             self.reopen(closed, now);

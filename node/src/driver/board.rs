@@ -56,6 +56,11 @@ impl Board {
         }
     }
 
+    /// See [`Offloader::set_mixed`].
+    pub fn set_mixed(&self) {
+        self.state.lock().machine.set_mixed();
+    }
+
     /// Adds a command. Returns its number, and a channel with its places that closes if it will not run.
     pub fn enter(&self, need: Need) -> (WorkId, mpsc::UnboundedReceiver<Place>) {
         let (sender, places) = mpsc::unbounded_channel();

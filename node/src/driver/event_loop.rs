@@ -258,6 +258,7 @@ impl DriverLoop {
             DriverRequest::Prefetch(thunk) => drop(self.query_memo(thunk)),
             DriverRequest::Slots(slots) => self.set_slots(slots),
             DriverRequest::Withdraw(thunk) => self.executors.withdraw(thunk),
+            DriverRequest::Abandon(thunk) => self.executors.abandon(thunk),
             DriverRequest::Cancel(reason) => {
                 self.apply(Input::Cancel(Arc::clone(&reason)));
                 self.fail_waiting(&reason);

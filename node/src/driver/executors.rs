@@ -160,6 +160,13 @@ impl Executors {
         }
     }
 
+    /// Fails the run of a thunk, wherever it is.
+    pub(super) fn abandon(&mut self, name: ThunkName) {
+        if let Some(entry) = self.by_name.get(&name).and_then(|id| self.runs.get(id)) {
+            self.fail(entry.run, Failure::of_machine("nobody waits for it any more"));
+        }
+    }
+
     /// Forgets the node and all runs. Returns false if there is no engine for later ones.
     pub(super) fn leave_node(&mut self) -> bool {
         self.node = None;
@@ -182,10 +189,9 @@ impl Executors {
             if let Some(report) = self.reports.pop_front() {
                 return report;
             }
-            let Self { engine, node, board, .. } = self;
+            let Self { engine, node, board, events, .. } = self;
             tokio::select! {
-                Some(news) = async { engine.as_mut()?.next().await } => match news {
-                    FromEngine::Started(name, thunk) => self.events.emit(&Event::Started(name, thunk, None)),
+                Some(news) = async { engine.as_mut()?.next(events).await } => match news {
                     FromEngine::Found(name, outputs) => return Report::Found(name, outputs),
                     FromEngine::Ran(ran) => return Report::Ran(ran),
                 },

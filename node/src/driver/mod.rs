@@ -141,6 +141,7 @@ enum DriverRequest {
     Slots(u32),
     Outputs(OutputPolicy),
     Withdraw(ThunkName),
+    Abandon(ThunkName),
     Cancel(Arc<str>),
 }
 
@@ -221,6 +222,11 @@ impl Driver {
     /// Reduces the thunk of a command whose place is [elsewhere](Place::Elsewhere), and forgets it afterwards.
     pub async fn offer(&self, command: WorkId, thunk: Arc<Thunk>, output: OutputRef) -> Answer {
         self.ask(output.thunk, |sender| DriverRequest::Offer(command, thunk, output, sender)).await
+    }
+
+    /// Stops the thunk of an offered command, even if a worker runs it.
+    pub async fn abandon(&self, thunk: ThunkName) {
+        self.send(DriverRequest::Abandon(thunk)).await;
     }
 
     async fn ask(

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh_events::{Event, Events};
 use mesh_protocol::graph::Outputs;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::sched::force::RunId;
@@ -22,7 +23,6 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) type Ran = (RunId, ThunkName, Result<Outcome, EngineError>);
 
 pub(super) enum FromEngine {
-    Started(ThunkName, Arc<Thunk>),
     /// The memo has got the result since the driver has asked.
     Found(ThunkName, Outputs),
     Ran(Ran),
@@ -63,11 +63,11 @@ impl OwnRuns {
         }
     }
 
-    /// Waits for the start or the end of a run; `None` if there is none. Cancel-safe.
-    pub(super) async fn next(&mut self) -> Option<FromEngine> {
+    /// Starts runs, and waits for the end of one; `None` if there is none. Cancel-safe.
+    pub(super) async fn next(&mut self, events: &Events) -> Option<FromEngine> {
         while !self.waiting.is_empty() || !self.runs.is_empty() {
             self.neighbours.renew();
-            if let Some(news) = self.start_next() {
+            if let Some(news) = self.start_waiting(events) {
                 return Some(news);
             }
             let pause = if self.waiting.is_empty() { RENEWAL } else { LOOK_INTERVAL };
@@ -83,16 +83,20 @@ impl OwnRuns {
         None
     }
 
-    fn start_next(&mut self) -> Option<FromEngine> {
-        let at = self.neighbours.mark_first(self.waiting.iter().map(|(_, name, _)| *name))?;
-        let (run, name, thunk) = self.waiting.remove(at)?;
-        if let Ok(Some(known)) = in_place(|| self.store.find_reduction(name)) {
-            self.neighbours.unmark(name);
-            return Some(FromEngine::Found(name, Arc::new(known.outputs.clone())));
+    /// Starts the runs that have room, up to one whose result is known.
+    fn start_waiting(&mut self, events: &Events) -> Option<FromEngine> {
+        loop {
+            let at = self.neighbours.mark_first(self.waiting.iter().map(|(_, name, _)| *name))?;
+            let (run, name, thunk) = self.waiting.remove(at)?;
+            if let Ok(Some(known)) = in_place(|| self.store.find_reduction(name)) {
+                self.neighbours.unmark(name);
+                return Some(FromEngine::Found(name, Arc::new(known.outputs.clone())));
+            }
+            // The time of the event counts as the start, so another thread must not begin the run before it.
+            events.emit(&Event::Started(name, Arc::clone(&thunk), None));
+            let (engine, job) = (Arc::clone(&self.engine), SandboxJob::new(name, thunk));
+            let handle = self.runs.spawn(async move { (run, name, engine.run(job).await) });
+            self.started.insert(run, (name, handle));
         }
-        let (engine, job) = (Arc::clone(&self.engine), SandboxJob::new(name, Arc::clone(&thunk)));
-        let handle = self.runs.spawn(async move { (run, name, engine.run(job).await) });
-        self.started.insert(run, (name, handle));
-        Some(FromEngine::Started(name, thunk))
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use mesh_protocol::codec::Message as _;
 use mesh_protocol::graph::Outputs;
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
-use mesh_protocol::relocation::{Agreement, ORIGIN, Origin, SecondKey, Verdict};
+use mesh_protocol::relocation::{self, Agreement, ORIGIN, Origin, SecondKey, Verdict};
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk};
 use mesh_store::{Store, files};
 
@@ -162,7 +162,9 @@ fn converted(store: &Store, own: &Origin, found: &Origin, result: &Reduction) ->
         let OutputObject::File { name, .. } = output else { return None };
         let bytes =
             own.convert(found, tag, store.read(name.digest(), CONVERTED_BYTES_MAX).ok()?)?;
-        *name = ValueName(store.put_bytes(&bytes).ok()?);
+        if relocation::is_converted(tag) {
+            *name = ValueName(store.put_bytes(&bytes).ok()?);
+        }
     }
     Some(converted)
 }

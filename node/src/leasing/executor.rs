@@ -21,7 +21,7 @@ use crate::in_place::in_place;
 use crate::outcome;
 use crate::records::Records;
 use crate::transfer::{Sources, Transfers};
-use mesh_sandbox::{Engine, EngineError, Outcome, SandboxJob, StartGate, query};
+use mesh_sandbox::{Engine, EngineError, Outcome, SandboxJob, StartGate, early, query};
 
 /// Reason for a task that panicked.
 pub(super) const BROKEN: &str = "mesh had an internal error there; see the log of that node";
@@ -240,7 +240,7 @@ impl ThunkExecutor {
         (ended.map_err(|error| outcome::chain(&error)), reduction)
     }
 
-    /// Runs a job, and serves its queries meanwhile.
+    /// Runs a job, and serves its queries or announces its metadata meanwhile.
     async fn run_job(
         &self,
         job: SandboxJob,
@@ -250,6 +250,15 @@ impl ThunkExecutor {
             Some(gate) => self.engine.run_gated(job, gate),
             None => self.engine.run(job),
         };
+        if let Some(requester) = self.requester.filter(|it| *it != self.own)
+            && early::position(&job.thunk).is_some()
+            && !query::has_queries(&job.thunk)
+        {
+            return tokio::select! {
+                never = self.queries.announce(requester, job.name) => match never {},
+                ended = run(job) => ended,
+            };
+        }
         let Some(requester) = self.requester.filter(|_| query::has_queries(&job.thunk)) else {
             return run(job).await;
         };

@@ -4,7 +4,8 @@
 //!   job ──pipes──▶ worker's node ──one stream per job──▶ requester's node ──socket──▶ the command that wants the thunk
 //! ```
 //!
-//! A stream begins with a frame that has the name of the thunk. Queries and answers then alternate.
+//! A stream begins with a frame that has the name of the thunk. Queries and answers then alternate. The job of a
+//! Rust library asks nothing: its stream has the name of its [early] metadata, which count until the stream ends.
 //!
 //! Goals: only a member with a lease for the thunk may ask; only a command that waits for the thunk answers; a job waits
 //! while its requester cannot be reached, and fails as on a lost machine if the requester does not answer. Non-goal: understanding queries. The command decides what it
@@ -12,8 +13,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
+use std::error::Error;
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
+use std::str::FromStr;
 use std::sync::Arc;
 
 use mesh_protocol::codec::Message;
@@ -22,7 +25,9 @@ use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::submission::SubmissionId;
+use mesh_sandbox::early::{self, Note};
 use mesh_sandbox::query::{EnvironmentQuery, JobRequest};
+use mesh_sandbox::{Engine, EngineError, Outcome, SandboxJob};
 use mesh_store::Store;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -39,6 +44,9 @@ use crate::transfer::{Sources, Transfers};
 /// Size of the pieces in which a job receives an object.
 const PIECE_BYTES: usize = 1 << 20;
 
+/// Maximum size of metadata that are fetched before their receipt. Those of `core` have about 60 MB.
+const METADATA_BYTES_MAX: u64 = 1 << 30;
+
 /// Maximum number of attempts of one request, each with a requester that could be reached before.
 const ATTEMPTS_MAX: u32 = 3;
 
@@ -52,6 +60,16 @@ type Pending = (Vec<u8>, oneshot::Sender<Vec<u8>>);
 /// The commands of this machine that answer, by thunk.
 type Answerers = BTreeMap<ThunkName, Vec<mpsc::Sender<Pending>>>;
 
+/// Use that a thunk makes of its stream.
+#[derive(Clone, Copy)]
+pub(super) enum Purpose {
+    Queries,
+    Metadata,
+}
+
+/// The members that have received a lease, by thunk.
+type Admitted = BTreeMap<ThunkName, (Purpose, BTreeSet<PeerId>)>;
+
 /// Encoded variables of commands, by their digests.
 pub type Environments = BTreeMap<Digest, Vec<u8>>;
 
@@ -62,8 +80,7 @@ pub(crate) struct Queries {
     network: Arc<dyn Network>,
     transfers: Transfers,
     answerers: Arc<Mutex<Answerers>>,
-    /// Members that have received a lease, by thunk.
-    admitted: Arc<Mutex<BTreeMap<ThunkName, BTreeSet<PeerId>>>>,
+    admitted: Arc<Mutex<Admitted>>,
     /// Variables of the submitted jobs that this node owns or keeps.
     held: Arc<Mutex<BTreeMap<SubmissionId, Arc<Environments>>>>,
     served: ServedStreams,
@@ -90,16 +107,16 @@ impl Queries {
         Self { store, network, transfers, answerers, admitted, held, served }
     }
 
-    /// Accepts the queries of a member that receives a lease, and forgets the thunks that are no longer wanted.
+    /// Accepts the stream of a member that receives a lease, and forgets the thunks that are no longer wanted.
     pub(super) fn admit(
         &self,
-        thunk: ThunkName,
+        (thunk, purpose): (ThunkName, Purpose),
         worker: PeerId,
         is_wanted: impl Fn(ThunkName) -> bool,
     ) {
         let mut admitted = self.admitted.lock();
         admitted.retain(|name, _| is_wanted(*name));
-        admitted.entry(thunk).or_default().insert(worker);
+        admitted.entry(thunk).or_insert((purpose, BTreeSet::new())).1.insert(worker);
     }
 
     /// Answers queries for the variables of a submitted job from now on.
@@ -158,7 +175,7 @@ impl Queries {
                     }
                     Ok(())
                 }
-                JobRequest::Read(name) => self.copy(name, &mut replies).await,
+                JobRequest::Read(name) => copy(&self.store, name, &mut replies).await,
             };
             match replied {
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
@@ -166,6 +183,19 @@ impl Queries {
             }
         }
         // The job has ended, and the engine reports how.
+        std::future::pending().await
+    }
+
+    /// Names the metadata of a running job to its requester. Releases up to 0.3.0 close the stream.
+    pub(super) async fn announce(&self, requester: PeerId, thunk: ThunkName) -> Infallible {
+        let metadata = early::metadata_of(&self.store, thunk).await.to_string();
+        let _stream = async {
+            let mut stream = self.open(requester, thunk).await?;
+            let sent = frame::send(&mut stream, metadata.as_bytes(), limits::LINK_PATIENCE).await;
+            sent.map(|()| stream)
+        }
+        .await;
+        // After a failure, the users of the crate only wait for its end.
         std::future::pending().await
     }
 
@@ -218,18 +248,6 @@ impl Queries {
         }
     }
 
-    async fn copy(&self, name: ValueName, to: &mut pipe::Sender) -> io::Result<()> {
-        let mut object =
-            in_place(|| self.store.open_checked(name.digest())).map_err(io::Error::other)?;
-        let mut piece = vec![0; PIECE_BYTES];
-        loop {
-            match in_place(|| object.read(&mut piece))? {
-                0 => return Ok(()),
-                length => to.write_all(&piece[..length]).await?,
-            }
-        }
-    }
-
     /// Serves the stream of a worker's job in a new task.
     pub(crate) fn serve_worker(&self, peer: PeerId, stream: BoxStream) {
         let Some(slot) = self.served.acquire(peer) else {
@@ -245,12 +263,34 @@ impl Queries {
     }
 
     async fn forward(&self, peer: PeerId, mut stream: BoxStream) -> io::Result<()> {
-        let name = frame::read(&mut stream, limits::QUERY_BYTES, limits::LINK_PATIENCE).await?;
-        let thunk =
-            String::from_utf8_lossy(&name.unwrap_or_default()).parse().map_err(io::Error::other)?;
-        if !self.admitted.lock().get(&thunk).is_some_and(|workers| workers.contains(&peer)) {
-            return Err(io::Error::other("it has no lease for the step"));
+        let thunk = read_name(&mut stream).await?;
+        let admitted =
+            self.admitted.lock().get(&thunk).filter(|it| it.1.contains(&peer)).map(|it| it.0);
+        match admitted.ok_or_else(|| io::Error::other("it has no lease for the step"))? {
+            Purpose::Queries => self.pass_queries(thunk, stream).await,
+            Purpose::Metadata => self.take_metadata(peer, thunk, stream).await,
         }
+    }
+
+    async fn take_metadata(
+        &self,
+        worker: PeerId,
+        thunk: ThunkName,
+        mut stream: BoxStream,
+    ) -> io::Result<()> {
+        let name: ValueName = read_name(&mut stream).await?;
+        if name.digest().length > METADATA_BYTES_MAX {
+            return Err(io::Error::other("its metadata are too large to come early"));
+        }
+        self.transfers
+            .fetch([name].into(), &Sources::only(worker))
+            .await
+            .map_err(io::Error::other)?;
+        let _note = in_place(|| Note::leave(&self.store, thunk, name));
+        frame::read(&mut stream, 0, Span::MAX).await.map(drop)
+    }
+
+    async fn pass_queries(&self, thunk: ThunkName, mut stream: BoxStream) -> io::Result<()> {
         while let Some(query) = frame::read(&mut stream, limits::QUERY_BYTES, Span::MAX).await? {
             let answer = self.ask_command(thunk, query).await?;
             frame::send(&mut stream, &answer, limits::LINK_PATIENCE).await?;
@@ -302,6 +342,52 @@ impl Queries {
             all.retain(|answerer| !answerer.is_closed());
             !all.is_empty()
         });
+    }
+}
+
+/// Runs a job of this process without a node. `answer` gets its queries, and has stored all files that it names.
+pub async fn run_answering(
+    (engine, store): (&dyn Engine, &Store),
+    job: SandboxJob,
+    mut answer: impl FnMut(&[u8]) -> Vec<u8>,
+) -> Result<Outcome, EngineError> {
+    let (JobPipes { mut requests, mut replies }, theirs) = JobPipes::new()?;
+    let serve = async {
+        while let Some(request) = frame::read(&mut requests, limits::QUERY_BYTES, Span::MAX).await?
+        {
+            match JobRequest::decode(&request).map_err(io::Error::other)? {
+                JobRequest::Ask(it) => frame::send(&mut replies, &answer(&it), Span::MAX).await?,
+                JobRequest::Fetch(_) => {}
+                JobRequest::Read(name) => copy(store, name, &mut replies).await?,
+            }
+        }
+        Ok(())
+    };
+    // A job that has ended closes its pipes, and the engine reports how.
+    let failure =
+        async { serve.await.err().filter(|it: &io::Error| it.kind() != io::ErrorKind::BrokenPipe) };
+    tokio::select! {
+        Some(error) = failure => Err(EngineError::Query(error)),
+        ended = engine.run(SandboxJob { pipes: Some(Arc::new(theirs)), ..job }) => ended,
+    }
+}
+
+async fn read_name<T>(stream: &mut BoxStream) -> io::Result<T>
+where
+    T: FromStr<Err: Error + Send + Sync + 'static>,
+{
+    let name = frame::read(stream, limits::QUERY_BYTES, limits::LINK_PATIENCE).await?;
+    String::from_utf8_lossy(&name.unwrap_or_default()).parse().map_err(io::Error::other)
+}
+
+async fn copy(store: &Store, name: ValueName, to: &mut pipe::Sender) -> io::Result<()> {
+    let mut object = in_place(|| store.open_checked(name.digest())).map_err(io::Error::other)?;
+    let mut piece = vec![0; PIECE_BYTES];
+    loop {
+        match in_place(|| object.read(&mut piece))? {
+            0 => return Ok(()),
+            length => to.write_all(&piece[..length]).await?,
+        }
     }
 }
 

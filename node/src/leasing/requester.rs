@@ -13,6 +13,7 @@ use mesh_protocol::sched::lease::{Effect, Input, LeaseEvent, PendingResult};
 use mesh_protocol::thunk::{Reduction, Thunk};
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::claim::{FromWorker, LeaseId, SignedReduction, Timeline};
+use mesh_sandbox::early;
 use mesh_sandbox::query::{FAILURE_MARK, has_queries};
 use mesh_store::Store;
 use tokio::task::AbortHandle;
@@ -24,6 +25,7 @@ use super::early_mapping;
 use super::event_loop::LeasingLoop;
 use super::executor::{self, LocalResult, ThunkExecutor};
 use super::memo_writer::MemoWriter;
+use super::queries::Purpose;
 use super::runs::{self, Runs};
 use super::served::ServedStreams;
 use super::sign;
@@ -227,8 +229,15 @@ impl LeasingLoop {
         } else {
             self.sources(worker, &thunk, lease)
         };
-        if has_queries(&thunk) {
-            self.executor.queries.admit(name, worker, |other| self.requester.runs.is_wanted(other));
+        let purpose = match early::position(&thunk) {
+            _ if has_queries(&thunk) => Some(Purpose::Queries),
+            // Only a whole result of a volunteer can be checked.
+            Some(_) if !self.is_of_volunteer(lease) => Some(Purpose::Metadata),
+            _ => None,
+        };
+        if let Some(purpose) = purpose {
+            let is_wanted = |other| self.requester.runs.is_wanted(other);
+            self.executor.queries.admit((name, purpose), worker, is_wanted);
         }
         let draft = LeaseDraft { lease, name, thunk, sources };
         self.requester.workers.queue(stream, Outgoing::Lease(draft));

@@ -7,9 +7,10 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 
-use mesh_protocol::name::{Digest, Hasher};
+use mesh_protocol::name::Digest;
 use parking_lot::Mutex;
 
+use super::checksums::Hashers;
 use crate::Store;
 use crate::store::error::{Context, StoreError};
 use crate::sys::{Temporary, files};
@@ -24,7 +25,7 @@ pub struct Incoming {
 }
 
 struct Arrived {
-    hasher: Hasher,
+    hasher: Hashers,
     /// Number of bytes hashed.
     hashed: u64,
     /// Lengths of the pieces after those, by offset.
@@ -50,7 +51,7 @@ impl Store {
     /// Begins to receive an object.
     pub fn receive(&self, digest: Digest) -> Result<Incoming, StoreError> {
         let temporary = Temporary::file(&self.inner().layout.tmp())?;
-        let arrived = Arrived { hasher: Hasher::new(), hashed: 0, ahead: BTreeMap::new() };
+        let arrived = Arrived { hasher: Hashers::default(), hashed: 0, ahead: BTreeMap::new() };
         Ok(Incoming { store: self.clone(), digest, temporary, arrived: Mutex::new(arrived) })
     }
 
@@ -91,8 +92,8 @@ impl Incoming {
 
     /// Checks the complete object and adds it to the store.
     pub fn finish(self) -> Result<ReceiveResult, StoreError> {
-        let hasher = std::mem::replace(&mut self.arrived.lock().hasher, Hasher::new());
-        if hasher.finish() != self.digest {
+        let hasher = std::mem::take(&mut self.arrived.lock().hasher);
+        if self.store.inner().blobs.checksums.finish(hasher) != self.digest {
             return Ok(ReceiveResult::Refused);
         }
         let Self { store, digest, temporary, .. } = self;

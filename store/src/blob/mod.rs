@@ -13,6 +13,7 @@
 //! opened (see [`crate::durability::recovery`]).
 
 mod checksums;
+mod copy;
 mod incoming;
 mod reader;
 pub(crate) mod single_flight;
@@ -44,6 +45,7 @@ use crate::sys::open_files;
 use crate::sys::{self, Temporary};
 
 use self::checksums::{Checksums, Hashers};
+pub use self::copy::ObjectCopy;
 pub use self::incoming::{Incoming, ReceiveResult};
 pub use self::reader::ObjectReader;
 use self::single_flight::SingleFlight;

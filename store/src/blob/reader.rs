@@ -3,6 +3,9 @@
 use std::fs::File;
 use std::io::{self, Cursor, Read, Write};
 
+use super::ObjectCopy;
+use crate::sys::BUFFER_BYTES;
+
 /// Reads an object from its beginning. All bytes were hashed before the reader was created.
 #[derive(Debug)]
 pub struct ObjectReader {
@@ -12,13 +15,18 @@ pub struct ObjectReader {
 
 #[derive(Debug)]
 enum From {
-    Memory(Cursor<Vec<u8>>),
+    Memory(Cursor<ObjectCopy>),
     File(File),
 }
 
 impl ObjectReader {
     /// Returns a reader of bytes in memory.
     pub fn held(bytes: Vec<u8>) -> Self {
+        Self::of_copy(bytes.into())
+    }
+
+    /// Returns a reader of a copy, with its changes.
+    pub fn of_copy(bytes: ObjectCopy) -> Self {
         Self { length: bytes.len() as u64, from: From::Memory(Cursor::new(bytes)) }
     }
 
@@ -36,7 +44,9 @@ impl ObjectReader {
         match &mut self.from {
             From::Memory(bytes) => {
                 let at = bytes.position().min(self.length) as usize;
-                target.write_all(&bytes.get_ref()[at..])?;
+                bytes.get_ref()[at..]
+                    .chunks(BUFFER_BYTES)
+                    .try_for_each(|it| target.write_all(it))?;
                 bytes.set_position(self.length);
                 Ok(())
             }

@@ -13,13 +13,16 @@ use mesh_protocol::limits;
 use mesh_protocol::name::Digest;
 
 use super::log::record::{DIGEST_BYTES, digest_bytes, digest_from};
-use crate::Store;
 use crate::blob::table::{Key, Table};
 use crate::store::error::{Context, StoreError};
 use crate::store::layout::Layout;
+use crate::{ObjectCopy, Store};
 
 /// Number of buckets. A table then has room for 262,144 entries in 16 MiB.
 const BUCKETS: u16 = 16 * 1024;
+
+/// Size of the smallest object whose digest with the path of a project is worth an entry.
+const NAMED_BYTES_MIN: u64 = 128 * 1024;
 
 type Objects = Table<DIGEST_BYTES, 16>;
 
@@ -120,10 +123,43 @@ impl Store {
     }
 }
 
+impl ObjectCopy {
+    /// Returns the digest of a copy into which the path of this project was written, and records its
+    /// [origin](Store::origin). A large one is hashed only once, since branches and reverts bring it back.
+    pub fn name_with_root(&self, store: &Store, origin: Digest, root: &str) -> Digest {
+        let table = &store.inner().recorded.origins;
+        let subject = format!("{} {origin} {root}", env!("CARGO_PKG_VERSION"));
+        let subject =
+            Some(Digest::of(subject.as_bytes())).filter(|_| origin.length >= NAMED_BYTES_MIN);
+        let known = subject.and_then(|it| digest_from(&with_key(&it, 1, |key| table.get(key))?));
+        let content = known.unwrap_or_else(|| Digest::of(self));
+        if let (Some(subject), None) = (subject, known) {
+            with_key(&subject, 1, |key| table.set(key, &digest_bytes(content)));
+        }
+        store.set_origin(content, origin);
+        content
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::StoreOptions;
+
+    #[test]
+    fn the_name_of_an_object_with_a_root_is_the_digest_of_its_bytes() {
+        let home = tempfile::tempdir().unwrap();
+        let store = Store::open(StoreOptions::new(home.path())).unwrap();
+        let mut random = mesh_protocol::random::Random::new(1);
+        for _ in 0..100 {
+            let object = vec![random.below(3) as u8; (NAMED_BYTES_MIN - random.below(2)) as usize];
+            let (origin, root) =
+                (store.put_bytes(&object).unwrap(), format!("/{}", random.below(3)));
+            let bytes = [root.as_bytes(), &object[root.len()..]].concat();
+            let content = ObjectCopy::from(bytes.clone()).name_with_root(&store, origin, &root);
+            assert_eq!((content, store.origin(content)), (Digest::of(&bytes), Some(origin)));
+        }
+    }
 
     #[test]
     fn a_command_has_its_latest_results_as_long_as_the_store_has_their_objects() {

@@ -16,7 +16,8 @@ pub struct Owners(
 );
 
 impl Owners {
-    pub(super) fn unknown() -> Self {
+    /// Returns owners that let nothing leave this machine.
+    pub fn unknown() -> Self {
         Self([(UNKNOWN.into(), true)].into())
     }
 

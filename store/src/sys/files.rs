@@ -69,6 +69,13 @@ pub fn create_private_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
+/// Returns the builder of a temporary directory that only its owner may enter. By default, all users could.
+pub fn private_temporary(prefix: &str) -> tempfile::Builder<'_, 'static> {
+    let mut builder = tempfile::Builder::new();
+    builder.prefix(prefix).permissions(PermissionsExt::from_mode(0o700));
+    builder
+}
+
 /// Returns true if a hard link failed because the file system has none, or no more for this file.
 pub fn lacks_hard_links(error: &io::Error) -> bool {
     let reasons = [Errno::PERM, Errno::OPNOTSUPP, Errno::NOSYS, Errno::XDEV, Errno::MLINK];

@@ -25,7 +25,8 @@ use crate::store::error::{Context, StoreError};
 /// the same time of its inputs on every machine, and an object with another time was modified.
 pub const OBJECT_MTIME_S: i64 = 1_000_000_000;
 
-/// Number of bytes copied or hashed at a time.
+/// Number of bytes copied, hashed or written at a time. A larger write takes huge pages for the page cache. A virtual
+/// machine has given its free ones back to its host, and needs ten times as long to fill them.
 pub(crate) const BUFFER_BYTES: usize = 256 * 1024;
 
 /// A file or directory under construction. Removed when dropped, unless it was persisted.
@@ -101,7 +102,8 @@ impl Temporary {
     }
 
     pub(crate) fn write_all(&self, bytes: &[u8]) -> Result<(), StoreError> {
-        fault::write(FaultPoint::Write, self.file_handle(), bytes).with_path("write", &self.path)
+        let write = |piece| fault::write(FaultPoint::Write, self.file_handle(), piece);
+        bytes.chunks(BUFFER_BYTES).try_for_each(write).with_path("write", &self.path)
     }
 
     /// Closes the file. It can still be persisted.

@@ -1,6 +1,8 @@
 //! Cargo with its default settings: edits, other build tools above it, clippy and `mesh test`.
 
-use mesh_tests::{Built, MeshHome, Project, Report, TestMesh, With, binary, finished, skip};
+use mesh_tests::{
+    Built, MeshHome, Project, Report, TestMesh, With, binary, finished, skip, target,
+};
 
 use super::rust_macros::local_crates;
 use crate::equivalence::trials::crates;
@@ -86,6 +88,39 @@ fn another_checkout_reuses_the_crates_below_make_and_for_mesh_test() {
     assert_eq!((report.executed, report.reused), (0, 3), "{}", report.reasons());
 }
 
+/// A backend of pip that calls Cargo, as maturin does.
+const BACKEND: &str = r#"import subprocess, zipfile
+def build_wheel(directory, *settings, **more):
+    subprocess.run("cargo build -q --offline".split(), check=True)
+    with zipfile.ZipFile(directory + "/app-1-py3-none-any.whl", "w") as wheel:
+        wheel.writestr("app-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: app\nVersion: 1\n")
+        wheel.writestr("app-1.dist-info/WHEEL", "Wheel-Version: 1.0\n")
+    return "app-1-py3-none-any.whl"
+"#;
+
+#[test]
+fn pip_in_another_checkout_reuses_the_crates() {
+    let python = target().join("python/bin/python");
+    if !skip::has_program("git") {
+        return;
+    } else if !python.exists() {
+        return skip::missing("pip is missing: run tests/prepare/python");
+    }
+    let options = "-q --no-index --no-deps --no-cache-dir --disable-pip-version-check";
+    let (mesh, line) = (MeshHome::new(), format!("{} -m pip wheel {options} .", python.display()));
+    for wanted in [(3, 0, String::new()), (0, 3, String::new())] {
+        let project = checkout();
+        let settings =
+            "[build-system]\nrequires = []\nbuild-backend = 'backend'\nbackend-path = ['.']";
+        std::fs::write(project.directory().join("pyproject.toml"), settings).unwrap();
+        std::fs::write(project.directory().join("backend.py"), BACKEND).unwrap();
+        project.edit(&format!("{COMMIT} && git update-ref refs/remotes/origin/main @"));
+        assert_eq!(counts(&project.build(With::Lazy(&mesh), &line).ok()), wanted);
+        let program = project.directory().join("target/debug/app");
+        assert_eq!(finished(project.command(program).output().unwrap()).ok(), "11");
+    }
+}
+
 #[test]
 fn clippy_is_reused_while_its_configuration_and_options_stay() {
     if !skip::has_program("git") || !skip::has_program("cargo-clippy") {
@@ -136,25 +171,43 @@ fn a_crate_starts_as_soon_as_the_metadata_of_the_one_that_it_uses_exist() {
         return;
     }
     let (members, alone) = (TestMesh::on_loopback(1), MeshHome::new());
+    let team = TestMesh::on_loopback(2);
     // The sandbox lacks the file of the assembler, and fails after the notice.
     let missing = r#".data\\n.incbin \"base/data\""#;
-    for (mesh, more, local) in
-        [(&alone, "", ""), (members.home(0), "", ""), (&alone, missing, "base")]
-    {
+    for (with, more, local) in [
+        (With::Lazy(&alone), "", ""),
+        (With::Lazy(members.home(0)), "", ""),
+        (With::Elsewhere(team.home(0)), "", ""),
+        (With::Lazy(&alone), missing, "base"),
+        (With::Elsewhere(team.home(0)), missing, "base"),
+    ] {
         let project = with_slow_base(more);
-        let built =
-            project.build(With::Lazy(mesh), &format!("{BUILD} -j2 --message-format=json")).ok();
+        let built = project.build(with, &format!("{BUILD} -j2 --message-format=json")).ok();
         let (printed, report) = (&built.finished.stdout, built.report());
         let mut messages =
             printed.lines().map(|it| serde_json::from_str::<serde_json::Value>(it).unwrap());
         let first = messages.find(|it| it["target"].is_object()).unwrap();
         assert_eq!(first["target"]["name"], "middle", "{printed}");
         assert_eq!(counts(&built).2, local, "{}", report.reasons());
+        if matches!(with, With::Elsewhere(_)) && local.is_empty() {
+            assert_eq!(report.json["elsewhere"], report.executed, "{}", report.json);
+        }
         let program = project.directory().join("target/debug/app");
         assert_eq!(finished(project.command(program).output().unwrap()).ok(), "11");
         let plain = project.build(With::Plain, "cargo build --offline").ok();
         assert!(!plain.finished.stderr.contains("Compiling"), "{}", plain.finished.stderr);
     }
+}
+
+#[test]
+fn an_error_on_another_member_shows_no_json() {
+    if !skip::has_program("git") {
+        return;
+    }
+    let (members, project) = (TestMesh::on_loopback(2), checkout());
+    project.edit(r#"echo 'pub fn wrong() -> u8 { "text" }' >> base/src/lib.rs"#);
+    let said = project.build(With::Elsewhere(members.home(0)), BUILD).finished.stderr;
+    assert!(said.contains("error[E0308]") && !said.contains("$message_type"), "{said}");
 }
 
 #[test]

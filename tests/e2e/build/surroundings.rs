@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use mesh_tests::skip;
+use mesh_tests::{MeshHome, Project, binary, finished, skip};
 
 use crate::build::absolute_paths::{NOBODY, User, can_redirect};
 
@@ -194,4 +194,13 @@ fn the_warnings_of_gcc_have_the_same_links_and_share_results_with_pipes() {
     }
     let piped = format!("GCC_URLS=st {call} -fdiagnostics-urls=always 2>&1");
     self::compare(&user, "", &[BUILD], &format!("echo 'void f(void) {{ int u; }}' > w.c; {piped}"));
+}
+
+#[test]
+fn other_users_cannot_reach_the_socket_of_a_build_with_any_umask() {
+    let (project, mesh) = (Project::made([("a", "")]).configured("mkdir tmp"), MeshHome::new());
+    let line = r#"umask 0; TMPDIR=$PWD/tmp "$0" build -- sh -c 'stat -c %a tmp/mesh-build-*'"#;
+    let mut command = project.command("sh");
+    command.envs(mesh.variables()).args(["-c", line]).arg(binary());
+    assert_eq!(finished(command.output().unwrap()).ok(), "700");
 }

@@ -5,8 +5,9 @@ use std::fs;
 use mesh_tests::{Finished, MeshHome, Project, TestMesh, binary, finished, skip};
 
 /// Commands that append one line to the file `ran`, with their exit codes.
-const BUILDS: [(&str, i32); 4] = [
+const BUILDS: [(&str, i32); 5] = [
     ("make -s", 0),
+    ("bazel build 3", 3),
     ("build -- sh once 3", 3),
     ("build --report r.json -- sh once && test -s r.json", 0),
     ("cc -c a.c && test -s a.o && sh once", 0),
@@ -25,14 +26,17 @@ fn project() -> Project {
         ("Makefile", "all: a.o\n\tsh once\n"),
         ("a.c", "int a;\n"),
         ("once", "echo >> ran; exit $1\n"),
+        ("bazel", "#!/bin/sh\nsh once $2\n"),
         ("suite", "sh once\n"),
     ])
-    .configured("cc -o forbid forbid.c; mkdir tmp")
+    .configured("cc -o forbid forbid.c; mkdir tmp bin; install bazel bin")
 }
 
 /// Runs `mesh WORDS` behind a prefix. Also returns how often its command ran.
 fn run(project: &Project, mesh: &MeshHome, prefix: &str, words: &str) -> (Finished, usize) {
-    let line = format!("rm -f ran a.o r.json; export TMPDIR=$PWD/tmp; {prefix} \"$0\" {words}");
+    let line = format!(
+        "rm -f ran a.o r.json; export TMPDIR=$PWD/tmp PATH=$PWD/bin:$PATH; {prefix} \"$0\" {words}"
+    );
     let mut command = project.command("sh");
     command.envs(mesh.variables()).args(["-c", &line]).arg(binary());
     let done = finished(command.output().unwrap());

@@ -123,9 +123,11 @@ fn work_with(version: &str, mark: &str) {
         return skip::missing("an earlier release is not built: run tests/prepare/released");
     }
     let mut cluster = Cluster::joined(0, "member", &["--min-isolation", "mapped"]);
-    let (of_old, of_walled) = (MeshHome::new(), MeshHome::new());
+    let (of_old, of_walled, project) = (MeshHome::new(), MeshHome::new(), Project::units(4));
     let old = |words: &[&str]| {
         let mut command = Command::new(&old);
+        // 0.2.0 refuses the settings of this checkout.
+        command.current_dir(project.directory());
         command.arg("--with-parent").args(words).env("MESH_HOME", of_old.home());
         command
     };
@@ -134,7 +136,6 @@ fn work_with(version: &str, mark: &str) {
     let mut node = NodeProcess::start(&mut old(&join));
     node.wait_for_line("desk connected");
     cluster.requester.1.wait_for_line("old connected");
-    let project = Project::units(4);
     let build = leasing::start(&project, cluster.home(), &["--slots", "0"], "make -j4 ROUND=1");
     assert_eq!(leasing::elsewhere(&leasing::end(&project, build).1), (4, 1));
 

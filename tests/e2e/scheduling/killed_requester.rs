@@ -11,6 +11,9 @@ use serde_json::Value;
 /// Number of compiles in tests/projects/endless that end.
 const QUICK: u64 = 4;
 
+/// Entries of a compile in the memo: its own, that for other paths, and that under its second key.
+const NAMES: u64 = 3;
+
 fn reductions(members: &TestMesh) -> u64 {
     let stats = members.home(0).ok(["store", "stats", "--json"]);
     let stats: Value = serde_json::from_str(&stats).unwrap();
@@ -27,9 +30,9 @@ fn compilers(members: &mut TestMesh) -> usize {
 fn start(project: &Project, members: &mut TestMesh) -> NodeProcess {
     let mut command = project.ready(With::Elsewhere(members.home(0)), "make -j");
     let building = NodeProcess::start(command.process_group(0).stdout(Stdio::null()));
-    // Each compile has a second result, for copies of the project at other paths.
-    wait_until("the quick compiles to finish", || reductions(members) >= 2 * QUICK);
+    wait_until("the quick compiles to finish", || reductions(members) >= NAMES * QUICK);
     wait_until("the endless compiles to run", || compilers(members) == 2);
+    assert_eq!(reductions(members), NAMES * QUICK, "the wait above can end too soon");
     building
 }
 

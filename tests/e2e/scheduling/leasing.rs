@@ -291,6 +291,29 @@ fn a_detached_node_starts_in_the_background_and_stops_on_request() {
 }
 
 #[test]
+fn the_words_of_a_detached_node_show_no_ticket() {
+    let cluster = Cluster::new(0);
+    let ticket = cluster.home().ok(["invite", "--uses", "4"]);
+    let (first, second) = ticket.split_at(20);
+    for (typed, variable) in [
+        (vec![&*ticket], None),
+        (vec![first, second], None),
+        (vec![first, "--name", "between", second], None),
+        (vec![&*ticket], Some(&ticket)),
+    ] {
+        let other = MeshHome::new();
+        let mut command = other.command(["join"]);
+        command.args(typed).args(["--detach", "--no-mdns", "--listen", "127.0.0.1:0"]);
+        let said = finished(command.envs(variable.map(|it| ("MESH_TICKET", it))).output().unwrap());
+        let pid = said.stderr.split("as process ").nth(1).and_then(|it| it.split(';').next());
+        let words = std::fs::read_to_string(format!("/proc/{}/cmdline", pid.expect(&said.stderr)));
+        other.ok(["stop"]);
+        let words = words.unwrap();
+        assert!(words.contains("--detached") && !words.contains(second), "{words}");
+    }
+}
+
+#[test]
 fn pause_and_resume_change_the_slots_for_others() {
     let cluster = Cluster::new(0);
     let gives = |status: Value| {

@@ -119,6 +119,14 @@ fn a_killed_node_keeps_all_finished_thunks() {
         project.reset();
         project.build(With::Elsewhere(&member.mesh), &format!("make ROUND={round}")).ok();
     }
-    wait_until("the nodes to clean up", || desk.left().is_empty() && worker.left().is_empty());
+    let mut last = Vec::new();
+    wait_until("the nodes to clean up", || {
+        let left = [desk.left(), worker.left()].concat();
+        if left != last {
+            eprintln!("left: {left:?}");
+        }
+        last = left;
+        last.is_empty()
+    });
     eprintln!("killed: {kills:?}");
 }

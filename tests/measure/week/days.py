@@ -55,6 +55,7 @@ class Week:
         self.kind, self.verifies = kind, verifies
         self.steps: list[Step] = []
         self.edits = 0
+        self.verified: set[tuple[Path, bytes]] = set()
 
     def replay(self, revisions: Sequence[str], runner: Person, developers: Sequence[Person]) -> list[Step]:
         """Each revision is half a day. The developers take turns at the further activities."""
@@ -142,17 +143,26 @@ class Week:
             raise LabError(f"{' '.join(words)} of {person.name} ended with {status}:\n{log.read_text()[-3000:]}")
 
     def verify(self, person: Person, checkout: Path) -> None:
-        """Compiles everything again with another home, and compares the objects or libraries."""
+        """Makes the objects, libraries and programs that are new to a person again with another home, and compares."""
         if not (self.verifies and isinstance(self.way, Mesh)):
             return
-        built, pattern = (checkout / "target/debug/deps", "*.rlib") if self.project.crate else (checkout, "*.o")
+        built, pattern = (
+            (checkout / "target/debug/deps", "*.rlib") if self.project.crate else (checkout / person.build, "*")
+        )
+
+        def is_made(path: Path) -> bool:
+            if path.is_symlink() or not path.is_file() or "CMakeFiles" in path.parts and path.suffix != ".o":
+                return False
+            with path.open("rb") as file:
+                return file.read(4) in (b"\x7fELF", b"!<ar")
 
         def contents() -> dict[Path, bytes]:
-            return {it: hashlib.sha256(it.read_bytes()).digest() for it in built.rglob(pattern)}
+            return {it: hashlib.sha256(it.read_bytes()).digest() for it in built.rglob(pattern) if is_made(it)}
 
         reused = contents()
-        for path in reused:
+        for path, _ in reused.items() - self.verified:
             path.unlink()
+        self.verified.update(reused.items())
         words = self.way.command(self.build_words(person), ["--no-cache"])
         self.run(person, checkout, words, {"MESH_HOME": str(self.way.directory / "verifier")}, fails=False)
         self.way.take_counts(person, checkout)

@@ -154,6 +154,8 @@ pub(crate) struct Context<'a> {
     rule: &'a Rule,
     /// True if the general libraries that the tool loads do not shape its output.
     pub(crate) ignores_libraries: bool,
+    /// True for a link that compiles and compresses nothing, and writes one file.
+    pub(crate) only_joins: bool,
     /// Contents of inputs, each with the one that it has in the relocated thunk.
     moved_texts: Vec<(ValueName, ValueName)>,
     pub(crate) key_parts: Rc<RefCell<KeyParts>>,
@@ -221,6 +223,7 @@ impl<'a> Context<'a> {
             has_own_paths: settings.map_paths,
             rule: &settings.rule,
             ignores_libraries: false,
+            only_joins: false,
             moved_texts: Vec::new(),
             key_parts: Rc::default(),
         })
@@ -483,10 +486,11 @@ impl<'a> Context<'a> {
         self.roots.insert(self.program.clone());
         let closure = self.closure()?;
         check_library_path(&self, &closure)?;
-        let reads_library =
-            || closure.general_libraries().any(|it| self.view.regular_files.contains_key(it));
-        self.key_parts.borrow_mut().closure =
-            (self.ignores_libraries && !reads_library()).then(|| Arc::clone(&closure));
+        if self.ignores_libraries {
+            let is_read = |(path, _): &(&str, _)| self.view.regular_files.contains_key(*path);
+            let read = closure.general_libraries().filter(is_read).map(|(_, content)| content);
+            self.key_parts.borrow_mut().toolchain = Some((Arc::clone(&closure), read.collect()));
+        }
         let (rule, own) = (self.rule, &self.call.environment);
         // A newer tool may have options that write further files. Its real run must then make them.
         let planned = self.assemble(draft, &closure, true)?;

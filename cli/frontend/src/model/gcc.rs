@@ -82,7 +82,7 @@ fn plan_with(
     link_time: bool,
 ) -> PlanResult<PlannedThunk> {
     let mut call = options::parse(given, is_cxx)?;
-    if call.mode == Mode::Object {
+    if matches!(call.mode, Mode::Object | Mode::Link) {
         context.view.watch_build(context.cwd);
     }
     check_sources(&context, &call)?;
@@ -169,6 +169,12 @@ fn plan_with(
             .extend(context.run_path_directories.drain(..).map(|it| run_paths::search_option(&it)));
         if !call.link_time && intermediate_code::is_in_view(&context)? {
             return plan_with(context, given, is_cxx, true);
+        }
+        if context.only_joins {
+            // A linker only reads its libraries, and the store would need a second copy of an executable one.
+            context.view.regular_files.values_mut().for_each(|it| it.file.executable = false);
+            // A linker spends a fifth of its time on page faults. With this, glibc asks for huge pages for its heap.
+            environment.insert("GLIBC_TUNABLES".to_owned(), "glibc.malloc.hugetlb=1".to_owned());
         }
     }
     let mut all = outputs::expected(&call);

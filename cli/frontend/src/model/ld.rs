@@ -4,6 +4,7 @@ use std::path::Path;
 
 use super::plugins::require_plugins;
 use super::{check_probe, finish_utility};
+use crate::call::location;
 use crate::context::Context;
 use crate::link::intermediate_code;
 use crate::link::ldargs::{self, LinkLine};
@@ -95,6 +96,15 @@ pub(super) fn overwrite_mode(linker: &Path) -> OverwriteMode {
     } else {
         OverwriteMode::ReplaceUnlessEmpty
     }
+}
+
+/// Returns true unless this linker is known to leave debug information uncompressed with these arguments.
+pub(super) fn compresses(context: &Context<'_>, linker: &ToolBinary, words: &[String]) -> bool {
+    // GNU ld can be built to do so by default, which its help then states.
+    let is_default = |line: &str| line.trim_start().starts_with("Default: z");
+    let help = || context.prober().ask(linker, &["--help"]).ok().filter(|it| it.success);
+    words.iter().any(|word| location::compresses(word))
+        || help().is_none_or(|it| it.stdout.lines().any(is_default))
 }
 
 /// Returns the rules by which this linker finds libraries with these arguments.

@@ -305,9 +305,9 @@ impl<'s> Finder<'s> {
     }
 
     /// Repeats the look-ups of an earlier scan, as the first ones of this finder. Returns false if an outcome differs.
-    pub(super) fn repeat(&mut self, view: &View<'_>, log: Log) -> bool {
+    pub(super) fn repeat(&mut self, view: &View<'_>, log: &Log) -> bool {
         self.contents.reserve(log.lookups.len());
-        for (name, (origin, check, role)) in log.names.split('\0').zip(log.lookups) {
+        for (name, &(origin, check, role)) in log.names.split('\0').zip(&log.lookups) {
             let is_unknown = matches!(origin, Origin::Directory(number) | Origin::Listing(number)
                 if number >= self.directories.len());
             if is_unknown || self.perform(view, origin, name).is_err() {
@@ -318,7 +318,8 @@ impl<'s> Finder<'s> {
             };
             lookup.found.iter().for_each(|found| found.use_as(role));
         }
-        (self.content_paths, self.precompiled_path) = (log.content_paths, log.precompiled_path);
+        self.content_paths.clone_from(&log.content_paths);
+        self.precompiled_path.clone_from(&log.precompiled_path);
         Digest::of(&self.outcomes) == log.outcomes
     }
 

@@ -37,6 +37,9 @@ use follow::{Method, follow};
 /// Header of glibc that compilers include into every translation unit.
 const PREINCLUDED: &str = "stdc-predef.h";
 
+/// Number of scans that are kept of one unit: enough for two branches, and a few edits on one of them.
+const SCANS_KEPT: usize = 6;
+
 /// Search path for headers. It contains only existing directories, each once.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SearchPath {
@@ -262,18 +265,24 @@ pub(crate) fn add(context: &mut Context<'_>, unit: &Unit<'_>, ask: Ask<'_>) -> P
         context.has_source_beside_root |= context.view.is_beside_root(&context.resolve(path)?.real);
     }
     let (key, mut finder) = (unit.key(context), Finder::new(unit.search, context.cwd));
-    let earlier = context.disk_cache().get::<(Log, Findings)>(key);
-    let findings =
-        match earlier.and_then(|(log, it)| finder.repeat(&context.view, log).then_some(it)) {
-            Some(findings) => findings,
-            None => {
-                let findings = scan(context, unit, &mut finder, ask)?;
-                if !findings.is_from_compiler && !context.has_read_changed_file.get() {
-                    context.disk_cache().put(key, &(finder.log(), &findings));
-                }
-                findings
+    let mut earlier = context.disk_cache().get::<Vec<(Log, Findings)>>(key).unwrap_or_default();
+    let known = earlier.iter().position(|(log, _)| {
+        finder.restart();
+        finder.repeat(&context.view, log)
+    });
+    let findings = match known {
+        Some(at) => earlier.swap_remove(at).1,
+        None => {
+            let findings = scan(context, unit, &mut finder, ask)?;
+            if !findings.is_from_compiler && !context.has_read_changed_file.get() {
+                let log = finder.log();
+                let earlier = earlier.iter().map(|(log, findings)| (log, findings));
+                let kept = [(&log, &findings)].into_iter().chain(earlier).take(SCANS_KEPT);
+                context.disk_cache().put(key, &Vec::from_iter(kept));
             }
-        };
+            findings
+        }
+    };
     finder.finish(context, unit)?;
     findings.apply(context, unit.is_clang)
 }

@@ -94,9 +94,9 @@ impl Closure {
         }
     }
 
-    /// Returns the real paths of its [general libraries](general_libraries).
-    pub(crate) fn general_libraries(&self) -> impl Iterator<Item = &str> {
-        self.general.iter().map(|(path, ..)| path.as_str())
+    /// Returns the real paths and the contents of its [general libraries](general_libraries).
+    pub(crate) fn general_libraries(&self) -> impl Iterator<Item = (&str, ValueName)> {
+        self.general.iter().map(|(path, content, _)| (path.as_str(), *content))
     }
 
     /// Returns each of its trees with the name that it has for all patch levels of these libraries.

@@ -161,6 +161,11 @@ impl Prober<'_> {
             .env("LC_ALL", "C")
             .output()
             .map_err(|error| LocalReason::Toolchain(format!("{}: {error}", program.display())))?;
+        // Its output would pass for the answer of a tool that lacks an option, and for the rest of the build.
+        if output.status.code().is_none() {
+            let text = format!("a signal has ended a query to {}", program.display());
+            return Err(LocalReason::Toolchain(text).into());
+        }
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
         Ok(QueryOutput {
             success: output.status.success(),
@@ -202,6 +207,20 @@ pub(crate) fn words(line: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_query_that_a_signal_has_ended_has_no_answer_and_runs_again() {
+        let (place, cache, environment) =
+            (tempfile::tempdir().unwrap(), QueryCache::default(), BTreeMap::new());
+        let (disk_cache, directory) = (DiskCache(None), place.path());
+        let prober =
+            Prober { cache: &cache, disk_cache, environment: &environment, path: "", directory };
+        let shell = ToolBinary::at("/bin/sh".as_ref()).unwrap();
+        let ask =
+            || prober.line(&shell, &["-c", "[ -e ran ] || { : > ran; kill -9 $$; }; echo yes"]);
+        assert!(ask().is_err());
+        assert_eq!(ask().unwrap().as_deref(), Some("yes"));
+    }
 
     #[test]
     fn a_printed_command_is_split_into_its_arguments() {

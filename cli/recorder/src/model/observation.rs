@@ -68,6 +68,26 @@ impl Status {
         }
     }
 
+    /// Returns the status of an entry of a stored tree, which belongs to this user.
+    pub(crate) fn of_stored(place: &Path, kind: u8, mode: u32, length: u64) -> Self {
+        /// The beginning of 2010. Archives cannot have much earlier times.
+        const TIME: StatTime = (1_262_304_000, 0);
+        let hash = Digest::of(place.as_os_str().as_encoded_bytes()).sha256;
+        let inode = hash.first_chunk().copied().map_or(0, u64::from_le_bytes);
+        let owner = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+        Self {
+            device: 0,
+            inode,
+            kind,
+            mode,
+            owner,
+            links: 1,
+            length,
+            modified: TIME,
+            changed: TIME,
+        }
+    }
+
     /// Returns the status of what is at a path, without following a link.
     pub(crate) fn at(path: &Path) -> Option<Self> {
         fs::symlink_metadata(path).ok().map(|found| Self::of(&found))

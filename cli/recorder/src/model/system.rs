@@ -95,6 +95,9 @@ pub(crate) fn temporary_directories(chosen: Option<&OsString>) -> Vec<PathBuf> {
 const DEVICES: &[&str] =
     &["null", "zero", "full", "random", "urandom", "fd", "stdin", "stdout", "stderr", "pts"];
 
+/// File with the time since the start of the machine, which no sandbox has.
+pub(crate) const UPTIME: &str = "/proc/uptime";
+
 /// Directory of shared memory. It may also have ordinary files.
 pub(crate) const SHARED_MEMORY: &str = "/dev/shm";
 

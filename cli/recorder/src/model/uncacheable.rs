@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use thiserror::Error;
 
 use super::nondeterminism::Nondeterminism;
+use super::system::UPTIME;
 
 /// Reason why a command has to run again, although its known inputs are the same.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
@@ -167,6 +168,28 @@ pub enum Uncacheable {
     /// A released format or interface has only this text, for which no variant is known.
     #[error("{0}")]
     Reported(String),
+}
+
+impl Uncacheable {
+    /// Returns true if it also keeps an action out of its sandbox. A client of Remote Execution vouches that a result holds
+    /// at any time and on any host, and an action shares its files and processes with nobody.
+    pub(crate) fn applies_to_actions(&self) -> bool {
+        use SandboxLimit::{InodeDetails, MachineProgram, UnknownOrder};
+        // Bazel runs ps(1) beside each test. An action has no terminal anywhere, and gets the uptime from its recorder.
+        let is_usual = |path: &PathBuf| ["/dev/tty", "/proc", UPTIME].iter().any(|it| path == *it);
+        !matches!(self, Self::VolatileRead(path) if is_usual(path))
+            && !matches!(
+                self,
+                Self::AffectedProcess
+                    | Self::InspectedProcess
+                    | Self::VolatileProgram(_)
+                    | Self::RelativeDate(_)
+                    | Self::CompilerDate
+                    | Self::Lock
+                    | Self::Appended(_)
+                    | Self::Sandbox(MachineProgram(_) | InodeDetails(_) | UnknownOrder(_))
+            )
+    }
 }
 
 /// Reason why a command may do something else in a sandbox than on the requester's machine.

@@ -55,6 +55,8 @@ pub(crate) struct FileTrace<S> {
     sections: Vec<Section>,
     /// The first reason why the result, or that of the current section, cannot be remembered.
     uncacheable: Option<Uncacheable>,
+    /// True for an action, to which [fewer reasons apply](Uncacheable::applies_to_actions).
+    pub(crate) is_of_action: bool,
 }
 
 impl<S: Supply> FileTrace<S> {
@@ -72,6 +74,7 @@ impl<S: Supply> FileTrace<S> {
             needs: Needs::default(),
             sections: Vec::new(),
             uncacheable: None,
+            is_of_action: false,
         }
     }
 
@@ -89,7 +92,10 @@ impl<S: Supply> FileTrace<S> {
 
     /// Notes a reason why the result cannot be remembered.
     pub(crate) fn forbid_reuse(&mut self, reason: impl Into<Uncacheable>) {
-        self.uncacheable.get_or_insert(reason.into());
+        let reason = reason.into();
+        if !self.is_of_action || reason.applies_to_actions() {
+            self.uncacheable.get_or_insert(reason);
+        }
     }
 
     pub(crate) fn is_cacheable(&self) -> bool {

@@ -14,6 +14,7 @@ use mesh_store::Store;
 use super::describe::Describer;
 use super::prediction::Common;
 use super::secrets::LeftBehind;
+use super::trees::Trees;
 use super::view::Query;
 use crate::formats::report::Report;
 use crate::model::command::RecordedCommand;
@@ -64,6 +65,8 @@ pub struct RemoteCommand {
     /// Files that it has in common with other commands, and the others whose contents it has received.
     pub(super) common: Arc<Common>,
     pub(super) files: BTreeSet<OsString>,
+    /// Set for an action.
+    pub(super) trees: Option<Trees>,
 }
 
 impl RemoteCommand {
@@ -100,8 +103,14 @@ impl RemoteCommand {
             .refusal
             .clone()
             .map_or_else(|| Query::decode(query).map_err(OnlyHere::of_error), Err);
-        let answer = answer.and_then(|query| {
-            Describer::answer(&self.store, &self.sharing, &query, &std::mem::take(&mut self.usual))
+        let answer = answer.and_then(|query| match &mut self.trees {
+            Some(trees) if trees.cover(query.path.as_ref()) => trees.answer(&query),
+            _ => Describer::answer(
+                &self.store,
+                &self.sharing,
+                &query,
+                &std::mem::take(&mut self.usual),
+            ),
         });
         self.files.extend(answer.iter().flat_map(|it| it.view.contents.keys().cloned()));
         answer.and_then(|answer| answer.encode().map_err(OnlyHere::of_error)).unwrap_or_else(
@@ -117,6 +126,14 @@ impl RemoteCommand {
         self.refusal.clone().map_or_else(|| report.check_completion(), Err)?;
         report.changes =
             check_changes(report.changes, &self.sharing, &self.writable, self.is_test)?;
+        self.compare(&mut report)?;
+        // After the comparison, so that only files are searched that this machine has.
+        self.left_behind.check(&self.source.0.words, &report.observed, self.is_test)?;
+        Ok(report)
+    }
+
+    /// Replaces the observations of a report by those of this machine, if they are the same.
+    pub(super) fn compare(&self, report: &mut Report) -> Result<(), OnlyHere> {
         let is_fresh = self.queries > 0 || report.queries == 0;
         for (name, observation) in &mut report.observed.seen {
             let path = Path::new(name);
@@ -130,8 +147,6 @@ impl RemoteCommand {
                 None => return Err(OnlyHere::OtherInput(path.into())),
             }
         }
-        // After the comparison, so that only files are searched that this machine has.
-        self.left_behind.check(&self.source.0.words, &report.observed, self.is_test)?;
-        Ok(report)
+        Ok(())
     }
 }

@@ -24,7 +24,7 @@ use crate::trust::sharing::Sharing;
 const NEIGHBOURS_DIRECTORY_BYTES: u64 = 256 << 10;
 
 /// Maximum number of entries of a directory whose metadata come along, too.
-const NEIGHBOURS_MAX: usize = 512;
+pub(super) const NEIGHBOURS_MAX: usize = 512;
 
 /// Size of the contents in an answer at which no more neighbours are added: 80 ms at 100 Mbit/s.
 const NEIGHBOURS_BYTES: u64 = 1 << 20;

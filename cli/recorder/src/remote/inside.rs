@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
-use std::os::unix::process::ExitStatusExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::sync::mpsc;
@@ -20,10 +20,11 @@ use mesh_watch::{
     Listener, MetadataChange, Notification, Pid, SpawnOptions, SystemCall, WatchedCalls,
 };
 use rustix::fs::Mode;
-use rustix::process::{Resource, getrlimit};
+use rustix::process::{Resource, Signal, getrlimit, kill_process_group};
+use rustix::time::{ClockId, clock_gettime};
 
 use super::layout::{
-    BLOCK, NAME, OBJECTS, OWN, PROBED, REPORT, REQUESTER, RESULT, SETTINGS, Settings, VIEW,
+    ACTION, BLOCK, NAME, OBJECTS, OWN, PROBED, REPORT, REQUESTER, RESULT, SETTINGS, Settings, VIEW,
 };
 use super::listing::Listings;
 use super::pauses::Pauses;
@@ -81,11 +82,13 @@ fn run() -> io::Result<ExitCode> {
     let mut trace = Trace::new(Box::new(Results), supplier, &environment, compares_times, is_test);
     // The files of the requester are not here yet, so it has decided.
     let is_probed = std::env::var_os(PROBED).is_some();
+    let is_action = std::env::var_os(ACTION).is_some();
+    trace.files.is_of_action = is_action;
     let probe = is_probed.then(|| Probe::install(OWN.as_ref()).ok()).flatten();
     trace.set_probe(probe.clone());
     let started = SystemTime::now();
     let (sender, traces) = mpsc::channel();
-    let file_systems = file_systems()?;
+    let file_systems = file_with("nodev\ttmpfs\n\text4\n")?;
     let serve = move |listener: Listener| {
         listen(&listener, &mut trace, (is_test, nonce.is_some()), &file_systems);
         if let Err(reason) = trace.files.require_cacheable() {
@@ -112,7 +115,16 @@ fn run() -> io::Result<ExitCode> {
     } else if fs::exists(BLOCK)? {
         command.stdin(pipe_from(File::open(BLOCK)?)?);
     }
-    let pauses = is_test.then(Pauses::watch).transpose()?;
+    let pauses = (is_test || is_action).then(Pauses::watch).transpose()?;
+    if is_action {
+        command.process_group(0);
+    }
+    let wait = |child| {
+        let group = rustix::process::Pid::from_child(&child);
+        // What an action leaves running is no part of its result. The group may be empty.
+        wait_with_cpu_time(child)
+            .inspect(|_| _ = is_action.then(|| kill_process_group(group, Signal::KILL)))
+    };
     let ((status, cpu_time), channel) = match proxy {
         None => {
             let (sender, channel) = mpsc::channel();
@@ -122,12 +134,12 @@ fn run() -> io::Result<ExitCode> {
             };
             let child =
                 mesh_watch::spawn(&mut command, WatchedCalls::AllInSandbox, options, serve)?;
-            (wait_with_cpu_time(child)?, channel.try_recv().ok())
+            (wait(child)?, channel.try_recv().ok())
         }
         Some(socket) => {
             let listener = Listener::of_proxy(socket.try_clone()?)?;
             std::thread::Builder::new().spawn(move || serve(listener))?;
-            let end = wait_with_cpu_time(mesh_watch::spawn_unwatched(&mut command, options)?)?;
+            let end = wait(mesh_watch::spawn_unwatched(&mut command, options)?)?;
             proxy::finish(&socket)?;
             (end, None)
         }
@@ -184,11 +196,23 @@ fn write_report(trace: &Trace<Supplier>, report: Result<Report, Uncacheable>) ->
     fs::write(Path::new(RESULT).join(REPORT), report.encode().map_err(io::Error::other)?)
 }
 
-/// Returns the answer to everybody who opens [`FILE_SYSTEMS`].
-fn file_systems() -> io::Result<File> {
+/// Returns a file without a name, which stands for one of the kernel.
+fn file_with(text: &str) -> io::Result<File> {
     let mut file = tempfile::tempfile_in(RESULT)?;
-    file.write_all(b"nodev\ttmpfs\n\text4\n")?;
-    Ok(file)
+    file.write_all(text.as_bytes()).map(|()| file)
+}
+
+/// Answers a call that opens a file of the kernel.
+fn reply_with(
+    listener: &Listener,
+    notification: &Notification,
+    file: Option<&File>,
+) -> io::Result<()> {
+    // Opened again, because each reader has a position of its own.
+    match file.and_then(|it| File::open(format!("/proc/self/fd/{}", it.as_raw_fd())).ok()) {
+        Some(file) => listener.reply_with_file(notification, &file),
+        None => listener.allow(notification),
+    }
 }
 
 /// Returns the file that a call accesses, without links on the way.
@@ -353,11 +377,16 @@ fn listen(
                 }
             }
             SystemCall::Open { path, .. } if path == FILE_SYSTEMS => {
-                // Opened again, because each reader has a position of its own.
-                match File::open(format!("/proc/self/fd/{}", file_systems.as_raw_fd())) {
-                    Ok(file) => listener.reply_with_file(&notification, &file),
-                    Err(_) => listener.allow(&notification),
-                }
+                reply_with(listener, &notification, Some(file_systems))
+            }
+            // Only an action gets this far.
+            SystemCall::Open { path, .. } if path == system::UPTIME => {
+                let seconds = clock_gettime(ClockId::Boottime).tv_sec;
+                reply_with(
+                    listener,
+                    &notification,
+                    file_with(&format!("{seconds}.00 0.00\n")).ok().as_ref(),
+                )
             }
             SystemCall::Open { .. } => {
                 listings.on_open(pid);

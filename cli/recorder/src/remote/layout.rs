@@ -31,6 +31,9 @@ pub(super) const OCCURRENCE: &str = "MESH_OCCURRENCE";
 /// Variable of the recorder that asks for the probe of Python.
 pub(super) const PROBED: &str = "MESH_PROBED";
 
+/// Variable of the recorder that shows an [action](super::action).
+pub(super) const ACTION: &str = "MESH_ACTION";
+
 /// Name of a view.
 pub(super) const VIEW: &str = "view";
 

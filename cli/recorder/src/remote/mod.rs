@@ -23,6 +23,7 @@
 //!
 //! Non-goal: commands that describe the machine. They always run here.
 
+pub(crate) mod action;
 pub(crate) mod command;
 mod describe;
 pub(crate) mod inside;
@@ -41,4 +42,5 @@ pub(crate) mod summary;
 mod supply;
 #[cfg(test)]
 mod tests;
+mod trees;
 mod view;

@@ -28,7 +28,8 @@ use super::layout::{
 };
 use super::prediction::{Common, Prediction};
 use super::requester::{Requester, Variables};
-use super::secrets::Secrets;
+use super::secrets::{LeftBehind, Secrets};
+use super::trees::Trees;
 use super::view::View;
 use crate::model::command::RecordedCommand;
 use crate::model::footprint::{Footprint, Use};
@@ -36,10 +37,27 @@ use crate::model::only_here::OnlyHere;
 use crate::observe::options::{RecordOptions, Role};
 use crate::observe::probe::Probe;
 use crate::programs::table;
+use crate::replay::key::Keys;
 use crate::trust::sharing::Sharing;
 
 /// Size from which a predicted file is an input at its own path, so that it is mounted instead of copied.
 const MOUNT_BYTES: u64 = 256 << 10;
+
+/// Number of predicted inputs of an action above which they travel as one tree.
+const SEPARATE_FILES_MAX: usize = 64;
+
+/// A command whose thunk lacks only its files.
+pub(super) struct Draft {
+    pub(super) spec: ThunkSpec,
+    pub(super) source: (RecordedCommand, RecordOptions),
+    pub(super) keys: Keys,
+    pub(super) variables: Variables,
+    pub(super) left_behind: LeftBehind,
+    pub(super) sharing: Sharing,
+    pub(super) usual: Footprint,
+    /// The trees of an action, and the predicted part of them.
+    pub(super) trees: Option<(Trees, View)>,
+}
 
 /// Turns commands into thunks.
 #[derive(Clone, Debug)]
@@ -65,6 +83,15 @@ impl RemotePlanner {
         let sharing = Sharing::new(&store, directory, shared, rule);
         let installation = Installation::of_this_program(home, &store)?;
         Ok(Self { store, sharing, installation, secrets: Arc::default(), common: Arc::default() })
+    }
+
+    /// Returns a planner with the same rules, for commands that have other files in common.
+    pub(super) fn for_other_commands(&self) -> Self {
+        Self { common: Arc::default(), ..self.clone() }
+    }
+
+    pub(super) fn sharing(&self) -> &Sharing {
+        &self.sharing
     }
 
     /// Plans a command, and stores its thunk.
@@ -93,11 +120,9 @@ impl RemotePlanner {
             self.secrets.leave_behind(&self.sharing.rule, &mut sent, &command.words, is_visible);
         let variables = self.sharing.rule.outgoing(&sent, &command.words);
         let variables = Variables(variables.map_err(OnlyHere::Withheld)?);
-        let environment = variables.encode().map_err(OnlyHere::of_error)?;
-        let mut spec = self.spec(&command, options)?;
-        let requester =
-            Requester { variables: Digest::of(&environment), has_files: !prediction.is_final };
-        spec.inputs.insert(parse(REQUESTER)?, Input::file(self.put(&requester)?));
+        let words =
+            Vec::from_iter(command.words.iter().map(|it| it.to_string_lossy().into_owned()));
+        let mut spec = self.spec(&command, options, &words)?;
         if let Some(block) = &command.input {
             let content = ValueName(block.put(&self.store).map_err(OnlyHere::of_error)?);
             spec.inputs.insert(parse(BLOCK)?, Input::file(content));
@@ -111,6 +136,32 @@ impl RemotePlanner {
         let usual =
             if prediction.common.is_empty() { usual_paths(&command) } else { Footprint::new() };
         let sharing = self.sharing.for_command(&command, options.is_test());
+        let source = (command, options);
+        let draft =
+            Draft { spec, source, keys, variables, left_behind, sharing, usual, trees: None };
+        self.complete(draft, prediction)
+    }
+
+    /// Adds the predicted files to a thunk, and stores it.
+    pub(super) fn complete(
+        &self,
+        draft: Draft,
+        prediction: &Prediction,
+    ) -> Result<RemoteCommand, OnlyHere> {
+        let Draft {
+            mut spec,
+            source: (command, options),
+            keys,
+            variables,
+            left_behind,
+            sharing,
+            usual,
+            trees,
+        } = draft;
+        let environment = variables.encode().map_err(OnlyHere::of_error)?;
+        let requester =
+            Requester { variables: Digest::of(&environment), has_files: !prediction.is_final };
+        spec.inputs.insert(parse(REQUESTER)?, Input::file(self.put(&requester)?));
         sharing.check_command()?;
         let (common, mut own) = self.common(&prediction.common, &sharing)?;
         if prediction.is_final {
@@ -128,7 +179,10 @@ impl RemotePlanner {
                 .and_modify(|known| *known = (*used).max(*known))
                 .or_insert(*used);
         }
-        let own = Describer::predict(&self.store, &sharing, &own);
+        let (trees, of_trees) = trees.unzip();
+        let described = Describer::predict(&self.store, &sharing, &own);
+        let mut own = of_trees.unwrap_or_default();
+        own.complete(described);
         let written = prediction
             .common
             .iter()
@@ -137,9 +191,15 @@ impl RemotePlanner {
         let writable: BTreeSet<PathBuf> = written.map(|(path, _)| path.clone()).collect();
         spec.inputs.extend(mounts([&common.view, &own], &writable));
         spec.inputs.insert(parse(OBJECTS[1])?, Input::tree(common.tree));
-        // Not as a tree, because small inputs travel with the lease.
-        for (name, content) in self.files_of(&own)? {
-            spec.inputs.insert(parse(&format!("{}/{name}", OBJECTS[0]))?, Input::file(content));
+        let files = self.files_of(&own)?;
+        if trees.is_some() && files.len() > SEPARATE_FILES_MAX {
+            spec.inputs
+                .insert(parse(OBJECTS[0])?, Input::tree(put_files(&self.store, files, false)?));
+        } else {
+            // Not as a tree, because small inputs travel with the lease.
+            for (name, content) in files {
+                spec.inputs.insert(parse(&format!("{}/{name}", OBJECTS[0]))?, Input::file(content));
+            }
         }
         let tag: Tag = parse(REPORT_TAG)?;
         spec.outputs.insert(tag.clone(), Output::required(parse(RESULT)?));
@@ -165,6 +225,7 @@ impl RemotePlanner {
             left_behind,
             common,
             files: own.contents.into_keys().collect(),
+            trees,
         })
     }
 
@@ -200,11 +261,12 @@ impl RemotePlanner {
             .map_err(OnlyHere::of_error)
     }
 
-    /// Returns the thunk without predictions.
-    fn spec(
+    /// Returns the thunk without predictions. The words in `shown` are only there for people who watch the worker.
+    pub(super) fn spec(
         &self,
         command: &RecordedCommand,
         options: RecordOptions,
+        shown: &[String],
     ) -> Result<ThunkSpec, OnlyHere> {
         let umask = status_of("self", "Umask").and_then(|it| u32::from_str_radix(&it, 8).ok());
         let settings = Settings {
@@ -218,8 +280,6 @@ impl RemotePlanner {
             has_input: options.streams().has_input,
             nonce: (options.is_test() || options.is_new).then(|| RandomState::new().hash_one(())),
         };
-        // The words are only there for people who watch the worker.
-        let words = command.words.iter().map(|word| word.to_string_lossy().into_owned());
         let mut limits = Limits::for_platform(Platform::host().ok_or(OnlyHere::NoPlatform)?);
         limits.cpus = options.cores.unwrap_or(limits.cpus);
         if let Some(timeout) = options.timeout {
@@ -228,7 +288,7 @@ impl RemotePlanner {
         Ok(ThunkSpec {
             function: Function {
                 executable: parse(&self.installation.call[0])?,
-                arguments: self.installation.call.iter().cloned().chain(words).collect(),
+                arguments: [&self.installation.call, shown].concat(),
                 environment: BTreeMap::from([
                     (proxy::CALLS_VARIABLE.to_owned(), mesh_watch::proxied_calls()),
                     (query::PIPES_VARIABLE.to_owned(), String::new()),
@@ -250,7 +310,7 @@ impl RemotePlanner {
 }
 
 /// Returns the paths with which programs are found and loaded.
-fn usual_paths(command: &RecordedCommand) -> Footprint {
+pub(super) fn usual_paths(command: &RecordedCommand) -> Footprint {
     let searched =
         command.environment.get(OsStr::new("PATH")).into_iter().flat_map(std::env::split_paths);
     let listed = searched

@@ -43,7 +43,7 @@ pub(super) struct Secrets {
 }
 
 /// The secrets that one command has not received.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct LeftBehind(Vec<String>, Arc<Secrets>);
 
 impl Secrets {

@@ -14,6 +14,7 @@
 //! Goals: a reused result is the one that the command would have here; nothing private is published; a look-up that
 //! finds nothing costs one round trip. Non-goal: proving that a member's result is true.
 
+mod actions;
 pub(crate) mod commands;
 mod effort;
 pub(crate) mod exchange;
@@ -23,6 +24,7 @@ pub(crate) mod results;
 mod tests;
 mod verdicts;
 
+pub use self::actions::ActionCache;
 pub use self::exchange::{Exchange, Published};
 pub use self::results::Team;
 pub use self::verdicts::{OwnVerdict, TeamVerdict, TeamVerdicts};

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Instant, UNIX_EPOCH};
 
 use mesh_protocol::codec::{self, Format};
-use mesh_protocol::disclosure::{LOCATING_VARIABLES, Rule};
+use mesh_protocol::disclosure::{LOCATING_VARIABLES, Rule, TeamRule};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::records::name_of_results;
@@ -31,6 +32,7 @@ const KEY: Format = Format { magic: *b"\x89MTEAM\0\x01", bytes_max: 64 << 20 };
 pub struct Team {
     pub(super) store: Store,
     project: String,
+    root: PathBuf,
     pub(super) rule: Arc<Rule>,
     pub(super) sharing: Sharing,
     pub(super) exchange: Box<dyn Exchange>,
@@ -43,15 +45,26 @@ impl Team {
     /// Returns the team of a rule, unless nothing is shared.
     pub(crate) fn of(store: &Store, rule: &Arc<Rule>, exchange: Box<dyn Exchange>) -> Option<Self> {
         let team = rule.team.as_ref().filter(|team| !team.is_local)?;
-        Some(Self {
+        Some(Self::new(store, (rule, team), &[], exchange))
+    }
+
+    /// `shared` is what the user has released.
+    pub(super) fn new(
+        store: &Store,
+        (rule, team): (&Arc<Rule>, &TeamRule),
+        shared: &[PathBuf],
+        exchange: Box<dyn Exchange>,
+    ) -> Self {
+        Self {
             store: store.clone(),
             project: team.project.clone(),
+            root: team.root.clone(),
             rule: Arc::clone(rule),
-            sharing: Sharing::new(store, &team.root, &[], Arc::clone(rule)),
+            sharing: Sharing::new(store, &team.root, shared, Arc::clone(rule)),
             exchange,
             effort: Mutex::default(),
             refusals: Mutex::default(),
-        })
+        }
     }
 
     /// Returns the places of a command and its shared key, of which `more` is a part; or the reason why it has none.
@@ -105,6 +118,19 @@ impl Team {
         kind: &str,
         result: &[u8],
     ) -> Result<(), BuildError> {
+        self.record(name, kind, result, Reduction::LOCAL)?;
+        self.exchange.announce(name, kind == mesh_protocol::records::KEPT_RESULT);
+        Ok(())
+    }
+
+    /// Makes a result the latest in the memo under a name.
+    pub(super) fn record(
+        &self,
+        name: ThunkName,
+        kind: &str,
+        result: &[u8],
+        executor: &str,
+    ) -> Result<(), BuildError> {
         let (latest, empty) = (self.store.put_bytes(result)?, self.store.put_bytes(&[])?);
         let known = self.store.find_recorded(name)?.into_iter().flat_map(|it| it.outputs);
         let earlier = known.map(|(_, output)| output.object().digest());
@@ -114,17 +140,16 @@ impl Team {
             let output = OutputObject::File { name: ValueName(object), executable: false };
             Some((format!("{kind}{rank}").parse().ok()?, output))
         });
-        self.rule.team.iter().for_each(|team| self.store.own_results_of(name, &team.root));
+        self.store.own_results_of(name, &self.root);
         self.store.record(&Reduction {
             thunk: name,
             outputs: outputs.collect(),
             stdout: ValueName(empty),
             stderr: ValueName(empty),
             usage: Usage::default(),
-            executor: Reduction::LOCAL.to_owned(),
+            executor: executor.to_owned(),
             finished_at_s: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
         })?;
-        self.exchange.announce(name, kind == mesh_protocol::records::KEPT_RESULT);
         Ok(())
     }
 }

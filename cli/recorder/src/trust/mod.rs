@@ -4,3 +4,4 @@ pub(crate) mod changes;
 mod permissions;
 pub mod private_files;
 pub(crate) mod sharing;
+pub(crate) mod traces;

@@ -8,15 +8,18 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 use mesh_protocol::disclosure::Rule;
+use mesh_protocol::name::Digest;
 use mesh_store::Store;
 use mesh_store::privacy::{Inquiry, Owners, Privacy};
 use parking_lot::Mutex;
 
 use super::permissions::is_closed_on_purpose;
 use super::private_files::{has_credentials, has_secret_name};
+use super::traces::Traces;
 use crate::model::command::RecordedCommand;
 use crate::model::only_here::OnlyHere;
 use crate::model::system;
+use crate::model::text::printable;
 use crate::os::project::root_of;
 use crate::programs::table::CONDA_RECORDS;
 
@@ -68,6 +71,8 @@ pub(crate) struct Sharing {
     inquiry: Arc<Mutex<Inquiry>>,
     /// Owners of the directory of the command, and of the paths in its words.
     owners: Owners,
+    /// The private files of the directory, if a client has made the inputs.
+    pub(crate) traces: Option<Arc<Traces>>,
 }
 
 /// Returns the user's home directory. getpwuid(3) would load modules of NSS, which crash a static program.
@@ -111,6 +116,7 @@ impl Sharing {
             privacy: store.privacy().clone(),
             inquiry: Arc::new(store.privacy().inquiry().into()),
             owners: Owners::default(),
+            traces: None,
         };
         rules.project = [root_of(directory), directory.to_owned()]
             .into_iter()
@@ -252,6 +258,31 @@ impl Sharing {
             return Ok(());
         }
         Err(OnlyHere::PrivateFile(place.into()))
+    }
+
+    /// Checks the same for a copy that a client has made of a file, or of a directory if there is no content. `path` is
+    /// relative to the directory of the command, which may have the original.
+    pub(crate) fn check_copy(&self, path: &Path, content: Option<Digest>) -> Result<(), OnlyHere> {
+        let original = self.directory.join(path);
+        let place = original.canonicalize().ok();
+        let Some(content) = content else {
+            return place.map_or(Ok(()), |_| self.check_owners(&original));
+        };
+        let owners = self.privacy.of_object(content);
+        if self.inquiry.lock().check(&owners, false).is_err() {
+            let path = printable(&path.to_string_lossy());
+            return Err(OnlyHere::Other(format!(
+                "{path} may have been made from something private"
+            )));
+        }
+        let check_made = || self.traces.iter().try_for_each(|it| it.check_object(content));
+        match place {
+            _ if has_secret_name(&original) => Err(OnlyHere::PrivateFile(original)),
+            Some(place) if place.starts_with(&self.directory) => self.check_content(&place),
+            // The client has links to its own products, which are in the home of the user.
+            Some(_) => self.check_owners(&original).and_then(|()| check_made()),
+            None => check_made(),
+        }
     }
 
     /// Checks that the size, owner and times of a file may be sent.

@@ -1,4 +1,4 @@
-//! `mesh explain` without a file: the last build, from its log.
+//! `mesh explain` without a file: the last build or one of its targets, from its log.
 
 use std::cmp::Reverse;
 use std::path::Path;
@@ -25,13 +25,17 @@ const COLUMNS: usize = 72;
 /// Smallest part of the elapsed time that is listed.
 const PART_MIN_MS: u64 = 50;
 
-pub(super) fn explain(json: bool) -> Result<(), CliError> {
-    let timeline = find(&home::directory()?).ok_or_else(|| {
+fn last() -> Result<Timeline, CliError> {
+    find(&home::directory()?).ok_or_else(|| {
         CliError::new(exit::NOT_FOUND, "there is no build to explain on this machine yet").hint(
             "build with `mesh make`, `mesh cargo build` or `mesh build -- COMMAND`; for a command of \
              `mesh run`, name a file that it has written",
         )
-    })?;
+    })
+}
+
+pub(super) fn explain(json: bool) -> Result<(), CliError> {
+    let timeline = last()?;
     if json {
         let mut all = causes::of_build(&timeline).to_json();
         all["build"] = serde_json::json!(timeline.build);
@@ -55,6 +59,57 @@ pub(super) fn explain(json: bool) -> Result<(), CliError> {
     }
     print_section("Why steps ran:", &reasons(&timeline))?;
     print_section("Where the time went:", &times(totals.unwrap_or_default().time_ms))
+}
+
+/// Returns true for the label of a Bazel target, or a pattern of such labels.
+pub(super) fn is_target(word: &Path) -> bool {
+    let text = word.to_string_lossy();
+    let is_absolute = text.starts_with("//") || text.starts_with('@') && text.contains("//");
+    is_absolute && (text.contains(':') || text.ends_with("/...")) && !word.exists()
+}
+
+/// Returns true if a label or a pattern stands for the target with which the name of an action begins.
+fn selects(pattern: &str, action: &str) -> bool {
+    // Bazel doubles the sign before the name of a repository in some labels.
+    let [pattern, action] = [pattern, action].map(|it| it.trim_start_matches('@'));
+    let Some((package, name)) = action.split(' ').next().and_then(|it| it.split_once(':')) else {
+        return false;
+    };
+    let (wanted, names) = pattern.split_once(':').unwrap_or((pattern, "all"));
+    let is_in_package = match wanted.strip_suffix("...") {
+        Some(above) => format!("{package}/").starts_with(above),
+        None => package == wanted,
+    };
+    is_in_package && [name, "all", "all-targets", "*"].contains(&names)
+}
+
+/// Explains the actions of the targets that a label or a pattern stands for.
+pub(super) fn explain_target(label: &str, json: bool) -> Result<(), CliError> {
+    let timeline = last()?;
+    let steps = timeline.steps.iter().enumerate().filter(|(_, step)| selects(label, &step.text));
+    let steps = Vec::from_iter(
+        steps.map(|(number, step)| (step, causes::of_step(&timeline, number).unwrap_or_default())),
+    );
+    if steps.is_empty() {
+        let text = format!("no action of {label} has run in the last build with steps");
+        return Err(CliError::new(exit::NOT_FOUND, text)
+            .hint("its actions were up to date, reused or not needed; `mesh explain` lists those that ran"));
+    }
+    if json {
+        let actions = Vec::from_iter(steps.iter().map(|(step, reasons)| {
+            serde_json::json!({ "action": step.text, "failure": step.failure, "reasons": reasons })
+        }));
+        return print_line(serde_json::json!({ "target": label, "actions": actions }));
+    }
+    steps.iter().try_for_each(|(step, reasons)| {
+        let failure = step.failure.as_ref().map(|it| format!(" and failed ({it})"));
+        print_line(format_args!(
+            "{} ran{}: {}",
+            step.text,
+            failure.unwrap_or_default(),
+            reasons.join("; ")
+        ))
+    })
 }
 
 /// Returns the last build in or above the project around the working directory, or else the last one of this machine.
@@ -114,4 +169,34 @@ fn times(time_ms: Parts<u64>) -> Vec<String> {
     parts.sort_by_key(|(ms, _)| Reverse(*ms));
     let listed = parts.into_iter().filter(|(ms, _)| *ms >= PART_MIN_MS);
     listed.map(|(ms, what)| format!("{:>6.1} s  {what}", ms as f64 / 1000.0)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_pattern_selects_the_targets_that_it_does_in_bazel() {
+        let actions = [
+            "//:a Genrule",
+            "//p:a CppLink",
+            "//p:ab",
+            "//p/q:a Genrule",
+            "//pq:a X",
+            "@@r//p:a X",
+            "cc a.c",
+        ];
+        for (pattern, wanted) in [
+            ("//p:a", &[1][..]),
+            ("//p:all", &[1, 2]),
+            ("//p/...", &[1, 2, 3]),
+            ("//p/...:*", &[1, 2, 3]),
+            ("//...", &[0, 1, 2, 3, 4]),
+            ("@r//p:a", &[5]),
+        ] {
+            let found =
+                Vec::from_iter((0..actions.len()).filter(|it| selects(pattern, actions[*it])));
+            assert_eq!((is_target(pattern.as_ref()), &found[..]), (true, wanted), "{pattern}");
+        }
+    }
 }

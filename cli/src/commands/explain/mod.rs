@@ -43,6 +43,9 @@ const CHANGED: &str = "has changed";
 
 pub(crate) fn run(store: &Store, args: &ExplainArgs) -> Result<(), CliError> {
     match &args.file {
+        Some(word) if last_build::is_target(word) => {
+            last_build::explain_target(&word.to_string_lossy(), args.json)
+        }
         Some(file) => explain_file(store, &absolute(file)?, args.json),
         None if args.command.is_empty() => last_build::explain(args.json),
         None => explain_command(store, &args.command, args.json),

@@ -12,6 +12,7 @@ use mesh_frontend::ImageRoot;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::tree::{Tree, TreeEntry};
+use mesh_recorder::ActionImage;
 use mesh_store::Store;
 use serde::{Deserialize, Serialize};
 
@@ -140,6 +141,13 @@ fn find(store: &Store, name: &str) -> Result<(Digest, Image), CliError> {
             CliError::new(exit::NOT_FOUND, format_args!("no image named {name:?}"))
                 .hint("`mesh image list` lists the images, and `mesh image import` adds one")
         })
+}
+
+/// Returns an image for the actions that name it.
+pub(super) fn for_actions(store: &Store, name: &str) -> Option<ActionImage> {
+    let (_, Image { root, mut environment, .. }) = find(store, name).ok()?;
+    environment.entry("PATH".to_owned()).or_insert_with(|| DEFAULT_PATH.to_owned());
+    Some(ActionImage::new(name.to_owned(), root, environment))
 }
 
 /// Returns an image as the root of a program, and adds its variables to those that the user passes.

@@ -46,13 +46,17 @@ pub(super) struct View {
     first: usize,
     /// Number of members on the last screen.
     shown: usize,
-    /// A line for each of the latest builds.
+    /// A line for each of the latest builds, and for each step that runs in one.
     builds: Vec<String>,
 }
 
 impl View {
     pub(super) fn show_builds(&mut self, builds: &[Build]) {
-        self.builds = builds.iter().map(build_line).collect();
+        self.builds.clear();
+        for build in builds {
+            self.builds.push(build_line(build));
+            self.builds.extend(build.here.iter().map(|it| format!("  here: {}", one_line(it))));
+        }
     }
 
     pub(super) fn scroll(&mut self, lines: isize) {
@@ -107,12 +111,15 @@ impl View {
 
 /// Returns a snapshot as plain text, with all members and steps.
 pub(super) fn plain(pool: &Pool, builds: &[Build]) -> String {
-    let lines =
-        pool.members.len() + pool.steps.len() + pool.warnings.len() + builds.len() + FIXED_LINES;
-    let area = Rect::new(0, 0, PLAIN_COLUMNS, u16::try_from(lines).unwrap_or(u16::MAX));
-    let mut buffer = Buffer::empty(area);
     let mut view = View::default();
     view.show_builds(builds);
+    let lines = pool.members.len()
+        + pool.steps.len()
+        + pool.warnings.len()
+        + view.builds.len()
+        + FIXED_LINES;
+    let area = Rect::new(0, 0, PLAIN_COLUMNS, u16::try_from(lines).unwrap_or(u16::MAX));
+    let mut buffer = Buffer::empty(area);
     view.draw_pool(pool, area, &mut buffer);
     text_of(&buffer)
 }

@@ -50,6 +50,8 @@ enum Line {
     Abandoned(Step),
     /// The counts of a build that runs.
     Progress(Totals),
+    /// Names of some steps that run in the process of the build, of which its node knows nothing.
+    Here(Vec<String>),
     /// The last line, unless the build was killed. Further single calls may follow.
     End(End),
 }

@@ -25,6 +25,9 @@ pub(crate) struct Build {
     pub(crate) end: Option<End>,
     /// The latest totals, also before the end.
     pub(crate) totals: Option<Totals>,
+    /// See [`Line::Here`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) here: Vec<String>,
 }
 
 /// A build with its steps.
@@ -52,11 +55,15 @@ fn open(path: &Path) -> Option<(Build, File)> {
     let tail = file.metadata().ok()?.len().saturating_sub(EDGE_BYTES);
     file.seek(SeekFrom::Start(tail)).ok()?;
     let mut end = None;
-    let mut totals = None;
+    let (mut totals, mut here) = (None, Vec::new());
     for line in lines((&file).take(EDGE_BYTES)) {
         (totals, end) = match line {
             Line::End(end) => (Some(end.totals), Some(end)),
             Line::Progress(so_far) => (Some(so_far), None),
+            Line::Here(names) => {
+                here = names;
+                (totals, None)
+            }
             _ => (totals, None),
         };
     }
@@ -66,8 +73,12 @@ fn open(path: &Path) -> Option<(Build, File)> {
         None if is_running && end.is_none() => "running",
         None => "interrupted",
     };
+    here.retain(|_| state == "running");
     file.rewind().ok()?;
-    Some((Build { id: path.file_name()?.to_str()?.to_owned(), start, state, end, totals }, file))
+    Some((
+        Build { id: path.file_name()?.to_str()?.to_owned(), start, state, end, totals, here },
+        file,
+    ))
 }
 
 fn lines(from: impl Read) -> impl Iterator<Item = Line> {
@@ -93,7 +104,7 @@ impl Timeline {
                 Line::Step(step) => timeline.steps.extend(timeline.checked(step)),
                 Line::Abandoned(step) => timeline.abandoned.extend(timeline.checked(step)),
                 Line::Cause(cause) => _ = timeline.causes.insert(cause.step as usize, cause),
-                Line::Start(_) | Line::Progress(_) | Line::End(_) => {}
+                Line::Start(_) | Line::Progress(_) | Line::Here(_) | Line::End(_) => {}
             }
         }
         Some(timeline)

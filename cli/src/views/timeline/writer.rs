@@ -19,6 +19,9 @@ use crate::record::runs::{Run, RunEnd, Subject};
 /// Minimum interval between two writes that a reader of a running build sees.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 
+/// Maximum number of running steps that are named. They have to fit into the end of a log.
+const HERE_MAX: usize = 8;
+
 /// Log of one build. Its file begins with the first step.
 pub(crate) struct TimelineWriter {
     home: PathBuf,
@@ -132,6 +135,13 @@ impl TimelineWriter {
             }));
             self.flush();
         }
+    }
+
+    /// Lets readers see the steps that run in this process.
+    pub(crate) fn show_here(&mut self, names: &[String]) {
+        let names = names.iter().take(HERE_MAX).map(|it| self.redaction.apply(it));
+        self.write(&Line::Here(names.collect()));
+        self.flush();
     }
 
     /// Records planned thunks, each with the one that made its file before.

@@ -6,7 +6,6 @@
 use std::fs::File;
 use std::io::Write as _;
 use std::process::{Command, Stdio};
-use std::time::Duration;
 
 use mesh_frontend::{Call, JOBSERVER, PlannedOutput};
 use mesh_node::driver::restore_outputs;
@@ -20,9 +19,6 @@ use super::saving::this_thread;
 use super::{Pass, Reduced};
 use crate::interpose::protocol::{Done, Streams};
 use crate::step::Step;
-
-/// Time between two looks for the metadata.
-const LOOK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Beginning of each line with which rustc announces a file.
 const NOTICE_START: &str = r#"{"$message_type":"artifact","artifact":"#;
@@ -84,19 +80,11 @@ impl Library<'_> {
         let pass = self.pass;
         let relocated = self.relocation.and_then(|it| it.thunk(self.thunk)?.encode().ok());
         let running = relocated.map_or(self.step.name, |it| it.0);
-        let look = async {
-            loop {
-                tokio::time::sleep(LOOK_INTERVAL).await;
-                if let Some(found) = early::find(&pass.context.store, running) {
-                    return found;
-                }
-            }
-        };
         pass.runtime.block_on(async {
             tokio::select! {
                 biased;
                 _ = pass.reduce(self.step) => None,
-                found = look => Some(found),
+                found = early::metadata_of(&pass.context.store, running) => Some(found),
             }
         })
     }

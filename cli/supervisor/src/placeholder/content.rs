@@ -5,7 +5,7 @@ use std::io::Read as _;
 use mesh_frontend::own_paths;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_recorder::{BuildError, ErrorKind};
-use mesh_store::{ObjectReader, Store, StoreError};
+use mesh_store::{ObjectCopy, ObjectReader, Store, StoreError};
 
 /// Size of the largest output into which the root is written. Its tool has needed more memory than that.
 const BYTES_MAX: u64 = 8 << 30;
@@ -22,7 +22,7 @@ pub fn open_output(
         return Ok((store.open_checked(object)?, object));
     };
     let (bytes, content) = with_root(store, object, root)?;
-    Ok((ObjectReader::held(bytes), content))
+    Ok((ObjectReader::of_copy(bytes), content))
 }
 
 /// The same, but refuses an output in which the neutral root would remain. The real tool then has to run.
@@ -39,17 +39,20 @@ pub(crate) fn open_exact(
             "its output has a mapped path that mesh cannot rewrite",
         ));
     }
-    Ok((ObjectReader::held(bytes), content))
+    Ok((ObjectReader::of_copy(bytes), content))
 }
 
-fn with_root(store: &Store, object: Digest, root: &str) -> Result<(Vec<u8>, Digest), StoreError> {
-    let mut bytes = store.read(object, BYTES_MAX)?;
+fn with_root(
+    store: &Store,
+    object: Digest,
+    root: &str,
+) -> Result<(ObjectCopy, Digest), StoreError> {
+    let mut bytes = ObjectCopy::of(store, object, BYTES_MAX)?;
     if !own_paths::in_file(&mut bytes, root) {
         return Ok((bytes, object));
     }
-    let content = Digest::of(&bytes);
-    // Later builds then have the same steps as a first one.
-    store.set_origin(content, object);
+    // With its origin, later builds have the same steps as a first one.
+    let content = bytes.name_with_root(store, object, root);
     Ok((bytes, content))
 }
 

@@ -212,7 +212,8 @@ impl Build<'_> {
         let cleanup = CleanupProcess::start(&journal, &parent.join(&name), self.lock.share());
         let cleanup = cleanup.map_err(BuildError::io("starting the cleanup process"))?;
         let journal = Journal::create(journal).map_err(BuildError::io(self.builds))?;
-        let place = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir_in(parent);
+        // A user who can connect to the socket can start tools as this one.
+        let place = mesh_store::files::private_temporary(&name).rand_bytes(0).tempdir_in(parent);
         let place = place.map_err(BuildError::io(parent))?;
         Ok((Arc::new(journal), cleanup, place))
     }

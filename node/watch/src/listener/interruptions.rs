@@ -139,7 +139,8 @@ impl Interruptions {
         };
         self.is_doubted |= self.was_exposed
             || self.all_handlers != 0 && !self.has_own_signals
-            || self.handlers.iter().any(awaits_others);
+            // No other program knows the processes of a sandbox.
+            || self.sight != Sight::Sandbox && self.handlers.iter().any(awaits_others);
     }
 
     /// Notes that no call follows, so that no gap can show what has happened since the last one.
@@ -342,6 +343,18 @@ mod tests {
         ] {
             assert_eq!(is_doubted(calls, true, true), expected, "{calls:?}");
             assert!(!is_doubted(calls, false, true), "{calls:?}");
+        }
+    }
+
+    #[test]
+    fn only_outside_of_a_sandbox_may_other_programs_send_a_signal() {
+        for (sight, expected) in [(Sight::Recorder, true), (Sight::Sandbox, false)] {
+            let mut all = Interruptions::new(sight);
+            for (id, call) in [(1, Handle(SIGCHLD, Restarts)), (2, Handle(SIGUSR1, Interrupts))] {
+                all.note((id, 1), Some(call), Instant::now(), &Family(false));
+            }
+            all.note_gap(&Family(false));
+            assert_eq!(all.take_doubt(), expected);
         }
     }
 

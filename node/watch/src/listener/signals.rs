@@ -59,6 +59,8 @@ impl SignalCall {
         let word =
             |at: u64| memory::read(call.pid, second.wrapping_add(at)).map(u64::from_ne_bytes);
         match call.number {
+            // The kernel refuses the handler, which a script tries that traps all signals.
+            libc::SYS_rt_sigaction if matches!(first as i32, libc::SIGKILL | libc::SIGSTOP) => None,
             libc::SYS_rt_sigaction if second != 0 && !SYNCHRONOUS.contains(&(first as i32)) => {
                 // The kernel's `struct sigaction` begins with the handler and the flags.
                 let action = match word(0)? > libc::SIG_IGN as u64 {

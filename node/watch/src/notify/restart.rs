@@ -5,13 +5,16 @@
 //! repeats neither `stat` nor `dup2`: when a background job ends, `test -e` would miss its file. The listener therefore
 //! adds that flag to the handler.
 //!
-//! These shells wait for jobs with sigsuspend(2), which the flag does not affect. Other programs and other signals keep
+//! These shells wait for jobs with sigsuspend(2), which the flag does not affect. ps(1) gets it too. Other programs and other signals keep
 //! their flags, because they may rely on the interruption of a `read`.
 
 use super::{Call, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, argument_at, jump, memory, statement};
 
 /// Names of the programs that contain Almquist's shell. In a thunk, `/bin/sh` may be a file instead of a link.
 const SHELLS: &[&str] = &["dash", "busybox", "ash", "sh"];
+
+/// A program that has no children, but one handler for nearly all signals, which ends it. Bazel runs it beside each test.
+const PS: &str = "ps";
 
 /// Position of the flags in the kernel's `struct sigaction`, which begins with the handler.
 const FLAGS_AT: u64 = 8;
@@ -50,7 +53,9 @@ pub fn adjust(call: &Call, program: impl FnOnce() -> Option<String>) -> bool {
     let restart = libc::SA_RESTART as u64;
     let flags = word(FLAGS_AT).filter(|flags| is_function && flags & restart == 0);
     // This changes a copy that libc has made on the stack.
-    if let Some(flags) = flags.filter(|_| program().is_some_and(|name| is_shell(&name))) {
+    if let Some(flags) =
+        flags.filter(|_| program().is_some_and(|name| is_shell(&name) || name == PS))
+    {
         memory::write(call.pid, action.wrapping_add(FLAGS_AT), &(flags | restart).to_ne_bytes());
     }
     true

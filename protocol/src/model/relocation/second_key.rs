@@ -50,6 +50,8 @@ pub struct SecondKey {
     arguments: BTreeSet<usize>,
     /// Path of the build directory in the relocated thunk, and its replacement.
     build: Option<(String, String)>,
+    /// The text that outputs have in place of the root; empty if that is not known.
+    mapped_root: String,
 }
 
 impl SecondKey {
@@ -75,6 +77,11 @@ impl SecondKey {
         let any =
             format!("{}{parent}{ANY_BUILD}{}", common_root(), if is_left { "-left" } else { "" });
         self.build = Some(([common_root(), below_root].concat(), any));
+    }
+
+    /// Says that the step can map the root only to this text.
+    pub fn map_root_to(&mut self, text: &str) {
+        text.clone_into(&mut self.mapped_root);
     }
 
     /// Replaces the build directory in all paths of a relocated text.
@@ -111,7 +118,8 @@ impl SecondKey {
         let (_, rest) = Thunk::try_from(spec).ok()?.encode().ok()?;
         let key = key_of_note(Digest::of(&rest));
         let build = self.build.as_ref().map(|(path, _)| path.clone());
-        Some((key, Origin { thunk: name, step: step.encode().ok()?.0, toolchain, build }))
+        let (step, mapped_root) = (step.encode().ok()?.0, self.mapped_root.clone());
+        Some((key, Origin { thunk: name, step, toolchain, build, mapped_root }))
     }
 }
 
@@ -124,6 +132,9 @@ pub struct Origin {
     step: ThunkName,
     toolchain: ValueName,
     build: Option<String>,
+    /// All steps with one key have the same, so only that of the searching one is used.
+    #[serde(skip)]
+    mapped_root: String,
 }
 
 impl Message for Origin {
@@ -204,9 +215,8 @@ impl Origin {
                 .map(String::into_bytes);
         }
         // Assembler in a source can ask for debug information, which has the working directory after a mapped root.
-        let below_root = other.strip_prefix(common_root())?.as_bytes();
-        let mut ends =
-            memchr::memmem::find_iter(&bytes, below_root).map(|at| at + below_root.len());
+        let mapped = [&self.mapped_root, other.strip_prefix(common_root())?].concat();
+        let mut ends = memchr::memmem::find_iter(&bytes, &mapped).map(|at| at + mapped.len());
         (!ends.any(|end| matches!(bytes.get(end), Some(b'/' | 0)))).then_some(bytes)
     }
 }
@@ -291,5 +301,9 @@ mod tests {
         assert_eq!(convert("d", &rule("build")), Some(rule("out")));
         assert_eq!(convert("out", "/builder\0").as_deref(), Some("/builder\0"));
         assert_eq!(convert("out", "/proc/self/cwd/build\0"), None);
+        // Debug information has short names after a number, which may be that of a slash.
+        let own = Origin { mapped_root: "/cwd".to_owned(), ..own.clone() };
+        let converts = |text: &str| own.convert(&found, &"out".parse().unwrap(), text.into());
+        assert!(converts("/build\0").is_some() && converts("/cwd/build\0").is_none());
     }
 }

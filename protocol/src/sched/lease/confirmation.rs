@@ -31,7 +31,7 @@ pub(super) fn accepts_result(s: &mut Schedule, lease: &ActiveLease, peer: Option
     }
     let is_doubted = doubts_failure(s, lease, peer, None);
     if is_doubted {
-        s.requeue(lease.run, peer, "a test has failed there");
+        s.requeue(lease.run, peer, "the command has failed there");
     }
     !is_doubted
 }

@@ -226,6 +226,7 @@ pub struct Offloader {
     /// Numbers of the commands that other members ran, and of those that had to run here after all.
     accepted: u64,
     refused: u64,
+    is_mixed: bool,
     /// Number and total time of the commands that ran here; with [`Reach::All`], of all.
     timed: (u64, Span),
     paused_until: Option<Time>,
@@ -248,6 +249,7 @@ impl Offloader {
             slots: Slots::default(),
             accepted: 0,
             refused: 0,
+            is_mixed: false,
             timed: (0, Span::ZERO),
             paused_until: None,
             is_last: false,
@@ -260,6 +262,12 @@ impl Offloader {
     /// Gives this machine a part in the thunks.
     pub fn with_thunks(self, part: OwnPart) -> Self {
         Self { posted: Posted::new(part), ..self }
+    }
+
+    /// Says that the commands have little in common, like the actions of a build. One that comes back then says nothing
+    /// about the others, which are still offered.
+    pub fn set_mixed(&mut self) {
+        self.is_mixed = true;
     }
 
     /// Applies an input.
@@ -430,6 +438,11 @@ impl Offloader {
         (self.has_core() || self.has_room_elsewhere()) && !is_crowded && !self.is_halted
     }
 
+    /// Returns true if there is no node, or no longer.
+    pub fn is_alone(&self) -> bool {
+        self.is_alone
+    }
+
     /// Returns true if no more commands start.
     pub fn is_halted(&self) -> bool {
         self.is_halted
@@ -472,7 +485,7 @@ impl Offloader {
             self.paused_until = Some(self.now + PAUSE);
             return self.waiting.push_back((id, Need::Anywhere));
         }
-        self.refused += u64::from(!offered.is_withdrawn);
+        self.refused += u64::from(!offered.is_withdrawn && !self.is_mixed);
         self.waiting.push_back((id, Need::Here));
     }
 

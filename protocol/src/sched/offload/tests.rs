@@ -20,6 +20,7 @@ struct World {
     /// Ends to come, and whether each is on a worker.
     ends: BTreeSet<(Time, WorkId, bool)>,
     refused_permille: u64,
+    refusal: Return,
     offers: usize,
     here: Vec<WorkId>,
     done: Vec<WorkId>,
@@ -37,6 +38,7 @@ impl World {
             queue: VecDeque::new(),
             ends: BTreeSet::new(),
             refused_permille: 0,
+            refusal: Return::Refused,
             offers: 0,
             here: Vec::new(),
             done: Vec::new(),
@@ -100,7 +102,7 @@ impl World {
         self.ends.pop_first();
         (self.now, self.free) = (at, self.free + usize::from(is_remote));
         if is_remote && self.random.permille(self.refused_permille) {
-            return self.apply(Input::Returned(id, Return::Refused));
+            return self.apply(Input::Returned(id, self.refusal));
         }
         self.done.push(id);
         self.apply(Input::Ended(id, Ending::Ran(self.times[id.0 as usize])));
@@ -144,6 +146,25 @@ fn commands_that_keep_coming_back_are_no_longer_offered() {
     world.refused_permille = 1000;
     world.run();
     assert!(world.offers <= 8 + AHEAD_MIN + REFUSALS_MAX as usize, "{} offers", world.offers);
+}
+
+#[test]
+fn each_command_of_a_mixed_series_is_offered_once_however_many_come_back() {
+    for seed in 0..300 {
+        let mut random = Random::new(seed);
+        let policy =
+            OffloadPolicy { jobs: 1 + random.below(4) as usize, reach: Reach::All, ..REST };
+        let slots = 1 + random.below(40) as usize;
+        let times = Vec::from_iter((0..seed % 150).map(|_| Span::from_ms(random.below(3000))));
+        let mut world = World::new(policy, slots, times.clone());
+        world.machine.set_mixed();
+        world.refused_permille = random.below(1001);
+        world.refusal = [Return::Refused, Return::NoResult][seed as usize % 2];
+        world.run();
+        world.done.sort();
+        assert!(world.done.iter().map(|id| id.0).eq(0..times.len() as u64), "seed {seed}");
+        assert_eq!(world.offers, times.len(), "seed {seed}");
+    }
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Compiles that differ only in what cannot reach their outputs.
 
+mod links;
 mod random_edits;
 
 use std::fs;

@@ -10,6 +10,7 @@ use std::ops::Range;
 
 use memchr::memmem;
 use mesh_protocol::name::{Digest, Hasher};
+use serde::{Deserialize, Serialize};
 
 use crate::lex::is_word_byte;
 use crate::lex::readings::{continuation, readings};
@@ -49,7 +50,7 @@ pub(super) fn reads_all(option: &[u8]) -> bool {
 }
 
 /// A definition that has no effect unless its name is used or defined again.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Definition {
     pub(super) name: Box<[u8]>,
     /// Words after the name.
@@ -58,7 +59,7 @@ pub(super) struct Definition {
     pub(super) digest: Digest,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Essence {
     /// Digest of everything but the definitions.
     pub(super) digest: Digest,

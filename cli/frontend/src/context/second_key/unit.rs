@@ -10,6 +10,7 @@ use mesh_protocol::relocation::{SecondKey, common_root};
 use super::essence::{self, Definition, Essence, Word, add};
 use crate::call::table::{self, Meaning};
 use crate::context::texts::ByContent;
+use crate::disk_cache::DiskCache;
 use crate::lex::macros::directive_of_option;
 use crate::plan::Files;
 use crate::toolchain::probe::QueryOutput;
@@ -67,17 +68,20 @@ pub(crate) struct Unit {
 /// Essences by the contents of files, and by whether these are in the project.
 pub(crate) type Essences = ByContent<bool, Essence>;
 
+/// The places from which essences come.
+pub(crate) type Sources<'a> = (&'a Essences, DiskCache<'a>, &'a dyn Files);
+
 impl Unit {
     /// Adds to a key what it can leave out. Returns `None` if a file has changed since the plan.
     pub(super) fn add_to(
         &self,
         key: &mut SecondKey,
         arguments: &[String],
-        (cache, files): (&Essences, &dyn Files),
+        sources: Sources<'_>,
     ) -> Option<()> {
         let bytes = self.files.iter().map(|it| it.content.digest().length).sum::<u64>();
         (bytes <= BYTES_MAX).then_some(())?;
-        let texts = self.files.iter().map(|it| self.essence_of(it, cache, files));
+        let texts = self.files.iter().map(|it| self.essence_of(it, sources));
         let texts = texts.collect::<Option<Vec<_>>>()?;
         let options = Options::of(arguments);
         let mut uses = Uses::default();
@@ -121,8 +125,7 @@ impl Unit {
     fn essence_of(
         &self,
         file: &UnitFile,
-        cache: &Essences,
-        files: &dyn Files,
+        (cache, disk_cache, files): Sources<'_>,
     ) -> Option<Arc<Essence>> {
         if file.role == Role::Other {
             return Some(Arc::new(Essence::of(b"", false)));
@@ -131,9 +134,16 @@ impl Unit {
         if let Some(known) = cache.read().get(&key) {
             return Some(Arc::clone(known));
         }
-        let bytes = files.read(file.path.as_ref().as_ref()).ok()?;
-        (ValueName::of(&bytes) == file.content).then_some(())?;
-        let made = Arc::new(Essence::of(&bytes, key.1));
+        // That of a file outside the project is small, and every edit needs hundreds of them again.
+        let lasting = (!key.1).then(|| Digest::of(format!("essence {}", file.content).as_bytes()));
+        let read = || {
+            let bytes = files.read(file.path.as_ref().as_ref()).ok()?;
+            (ValueName::of(&bytes) == file.content).then_some(())?;
+            let made = Essence::of(&bytes, key.1);
+            lasting.into_iter().for_each(|it| disk_cache.put(it, &made));
+            Some(made)
+        };
+        let made = Arc::new(lasting.and_then(|it| disk_cache.get(it)).or_else(read)?);
         cache.write().insert(key, Arc::clone(&made));
         Some(made)
     }

@@ -116,8 +116,12 @@ pub(super) fn link(
         // lld rejects the empty option that GCC's driver passes if it does not find the program.
         context.roots.extend(plugin_programs);
     }
-    let search = ld::library_search(context, &ToolBinary::at(&linker)?, &all)?;
+    let binary = ToolBinary::at(&linker)?;
+    let search = ld::library_search(context, &binary, &all)?;
     ld::collect(context, &parsed, &search)?;
+    context.only_joins = call.sources.is_empty()
+        && parsed.outputs.is_empty()
+        && !(call.link_time || search.is_for_windows || ld::compresses(context, &binary, &all));
     let output = match &call.output {
         Some(name) if Path::new(name).extension().is_none() => format!("{name}{suffix}"),
         Some(name) => name.clone(),

@@ -1,4 +1,4 @@
-//! Collects what the [second key](crate::context::second_key) of a compile needs.
+//! Collects what the [second key](crate::context::second_key) of a compile or a link needs.
 
 use std::collections::BTreeMap;
 
@@ -46,8 +46,8 @@ impl Compile<'_> {
         is_unused
     }
 
-    /// Gives the step a second key, if it only compiles one source of C or C++. Call it after all inputs are added.
-    /// `is_at_root` is the result of [`Self::name_root_as_directory`].
+    /// Gives the step a second key, if it only compiles one source of C or C++, or only joins objects. Call it after all
+    /// inputs are added. `is_at_root` is the result of [`Self::name_root_as_directory`].
     pub(super) fn allow_second_key(
         &self,
         context: &mut Context<'_>,
@@ -55,6 +55,16 @@ impl Compile<'_> {
         is_at_root: bool,
     ) {
         let Self { kind, call, words, .. } = *self;
+        context.key_parts.borrow_mut().has_only_own_maps =
+            !words.iter().any(|it| it.contains("prefix-map"));
+        if context.only_joins {
+            context.ignores_libraries = true;
+            // The linker would write the name of the directory only where it writes the root, which no relocated step does.
+            let view = &context.view;
+            let build = view.root().zip(view.movable_build()).filter(|_| view.trees.is_empty());
+            context.key_parts.borrow_mut().build =
+                build.map(|(root, (path, is_left))| (path[root.len()..].into(), is_left));
+        }
         if kind.diagnostics(call).is_some() && !call.link_time {
             context.ignores_libraries = !words.iter().any(|it| location::compresses(it));
             context.key_parts.borrow_mut().unit = self.unit(context, configured, is_at_root);

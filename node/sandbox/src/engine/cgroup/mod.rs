@@ -16,6 +16,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use mesh_watch::process::state::has_ended;
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
@@ -223,7 +224,8 @@ fn sweep(parent: &Path) {
     for entry in entries.flatten() {
         let name = entry.file_name();
         let pid = name.to_str().and_then(|name| name.strip_prefix("mesh-")?.parse::<u32>().ok());
-        let is_gone = pid.is_some_and(|pid| !Path::new(&format!("/proc/{pid}")).exists());
+        // An init process may take seconds to reap a launcher, and its id may have passed to this one since.
+        let is_gone = pid.is_some_and(|pid| pid == std::process::id() || has_ended(pid));
         if is_gone && let Some(_lock) = lock_directory(&entry.path()) {
             remove_group(&entry.path());
         }
@@ -400,5 +402,23 @@ mod tests {
         drop(lock);
         sweep(parent.path());
         assert!(!directory.exists());
+    }
+
+    #[test]
+    fn groups_of_a_launcher_that_nobody_has_reaped_are_removed() {
+        let mut launcher = std::process::Command::new("sleep").arg("600").spawn().unwrap();
+        let parent = tempfile::tempdir().unwrap();
+        let [its, own] = [launcher.id(), std::process::id()]
+            .map(|pid| parent.path().join(format!("mesh-{pid}")));
+        [&its, &own].into_iter().for_each(|it| fs::create_dir(it).unwrap());
+        sweep(parent.path());
+        assert_eq!((its.exists(), own.exists()), (true, false));
+        launcher.kill().unwrap();
+        while !has_ended(launcher.id()) {
+            std::thread::yield_now();
+        }
+        sweep(parent.path());
+        assert!(!its.exists());
+        launcher.wait().unwrap();
     }
 }

@@ -67,7 +67,7 @@ pub(super) struct Running {
 
 /// State of the [early] output of a job.
 enum Metadata {
-    /// It has none, or is a guest, for whose metadata no build here waits.
+    /// It has none.
     Unwanted,
     /// They have this position among the outputs of this thunk.
     Awaited(ThunkName, usize),
@@ -110,7 +110,7 @@ impl Running {
             Err(Errno::PIPE | Errno::CONNRESET) => return Err(EngineError::Died),
             Err(error) => return Err(EngineError::System(error.into())),
         }
-        let position = early::position(&thunk).filter(|_| guest.is_none());
+        let position = early::position(&thunk);
         Ok(Self {
             metadata: position.map_or(Metadata::Unwanted, |it| Metadata::Awaited(name, it)),
             thunk,

@@ -1,0 +1,135 @@
+//! The results of actions. Each is filed under the name of its action, with the files of the system that it has used, and
+//! counts where these are the same.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mesh_protocol::codec::{self, Format};
+use mesh_protocol::disclosure::{ROOT_VARIABLE, Rule, TeamRule};
+use mesh_protocol::limits;
+use mesh_protocol::name::{Digest, ThunkName};
+use mesh_protocol::records::name_of_results;
+use mesh_protocol::thunk::Reduction;
+use mesh_store::Store;
+use serde::{Deserialize, Serialize};
+
+use super::exchange::Exchange;
+use super::portable::{Context, Part};
+use super::results::Team;
+use crate::formats::objects::read_object;
+use crate::model::action::{ACTION_ROOT, Action, ActionEnd, ActionImage};
+use crate::model::change::Changes;
+use crate::model::fact::Fact;
+use crate::model::observed::Observed;
+use crate::model::places::Places;
+use crate::model::unshared::Unshareable;
+
+/// Its magic is also a part of the names, so that another version has other results.
+const RESULT: Format =
+    Format { magic: *b"\x89MACTN\0\x01", bytes_max: limits::SHARED_RESULT_BYTES };
+
+/// Beginning of the tags of such results.
+const TAG: &str = "action-";
+
+/// A successful run of an action.
+#[derive(Serialize, Deserialize)]
+struct Run {
+    image: Option<ActionImage>,
+    part: Part,
+    end: ActionEnd,
+}
+
+/// The results that this member has, and those that others publish.
+#[derive(Debug)]
+pub struct ActionCache {
+    team: Team,
+    places: Places,
+    /// True if nothing is published or fetched.
+    is_local: bool,
+}
+
+/// Returns the name under which a member publishes its own runs, or that under which it keeps all others.
+fn name_of(action: Digest, is_published: bool) -> ThunkName {
+    let platform = std::env::consts::ARCH.as_bytes();
+    name_of_results(Digest::of(
+        &[&RESULT.magic, platform, &action.sha256, &[is_published.into()]].concat(),
+    ))
+}
+
+impl ActionCache {
+    /// Opens the results for the project in `workspace`. `shared` is what the user has released.
+    pub fn new(
+        store: &Store,
+        (rule, workspace, shared): (&Arc<Rule>, &Path, &[PathBuf]),
+        is_local: bool,
+        exchange: Box<dyn Exchange>,
+    ) -> Self {
+        let team = TeamRule { root: workspace.to_owned(), ..TeamRule::default() };
+        let places = Places::of(&[(ROOT_VARIABLE.into(), ACTION_ROOT.into())].into());
+        let places = places.expect("the environment names the root");
+        Self { team: Team::new(store, (rule, &team), shared, exchange), places, is_local }
+    }
+
+    fn context(&self) -> Context<'_> {
+        Context { team: &self.team, places: &self.places, is_test: false }
+    }
+
+    /// Returns the end that an action would have here, with the name of the other member that has just provided it.
+    /// `image_of` returns the image that a name has on this machine. Blocks.
+    pub fn find(
+        &self,
+        action: Digest,
+        image_of: &dyn Fn(&str) -> Option<ActionImage>,
+        asks_others: bool,
+    ) -> Option<(ActionEnd, Option<String>)> {
+        let Team { store, exchange, .. } = &self.team;
+        let valid = |object| {
+            let run: Run = read_object(store, RESULT, object)?;
+            let has_image =
+                run.image.as_ref().is_none_or(|it| image_of(&it.name).as_ref() == Some(it));
+            (run.end.code == 0 && has_image && self.context().import(&run.part).is_ok())
+                .then_some(run.end)
+        };
+        let own = [true, false]
+            .into_iter()
+            .filter_map(|it| store.find_recorded(name_of(action, it)).ok()?);
+        let mut own =
+            own.flat_map(|it| it.outputs).filter_map(|(_, it)| valid(it.object().digest()));
+        if let Some(end) = own.find(|end| end.objects().all(|it| store.contains(it))) {
+            return Some((end, None));
+        }
+        (asks_others && !self.is_local).then_some(())?;
+        self.team.find(name_of(action, true)).into_iter().find_map(|result| {
+            let end = valid(result.object).filter(|it| it.leaving_link().is_none())?;
+            store.put_bytes(&[]).ok()?;
+            let missing = Vec::from_iter(end.objects().filter(|it| !store.contains(*it)));
+            exchange.fetch(&result, &missing).then_some(())?;
+            // It then outlasts its publisher. After a failure, the next look-up asks again.
+            let bytes = store.read(result.object, RESULT.bytes_max).ok()?;
+            let _ = self.team.record(name_of(action, false), TAG, &bytes, Reduction::PRIVATE);
+            Some((end, Some(result.member)))
+        })
+    }
+
+    /// Adds the end of an action if it may be reused. Fails with the reason why a successful one is not. Blocks.
+    pub fn add(&self, action: &Action, end: &ActionEnd) -> Result<(), Unshareable> {
+        let Some(Observed { seen, facts }) =
+            end.observed.as_ref().filter(|_| action.is_cached && end.code == 0)
+        else {
+            return Ok(());
+        };
+        // The client vouches that the result depends only on files, and not on the user, the host or the time.
+        let facts = facts.iter().filter(|it| **it == Fact::Python).cloned().collect();
+        let part =
+            self.context().export(&Observed { seen: seen.clone(), facts }, &Changes::new())?;
+        let run = Run { image: action.image.clone(), part, end: end.clone() };
+        let bytes = codec::encode(RESULT, &run).map_err(Unshareable::of_error)?;
+        let added = match self.is_local {
+            true => {
+                self.team.record(name_of(action.digest, false), TAG, &bytes, Reduction::PRIVATE)
+            }
+            false => self.team.publish(name_of(action.digest, true), TAG, &bytes),
+        };
+        added.map_err(Unshareable::of_error)
+    }
+}

@@ -1,0 +1,147 @@
+//! Recognises private files in what a client of Remote Execution has made from them itself, where mesh cannot watch it:
+//! links, copies, expanded templates, and values in the words of a command.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use aho_corasick::AhoCorasick;
+use mesh_protocol::disclosure::{Rule, assignments};
+use mesh_protocol::name::Digest;
+use mesh_store::Store;
+use mesh_store::privacy::VERSION_CONTROL;
+use parking_lot::Mutex;
+
+use super::private_files;
+use crate::model::only_here::OnlyHere;
+
+/// Size of the beginning of a private file by which it is recognised.
+const BEGINNING_BYTES: u64 = 16 << 10;
+
+/// Maximum size of all beginnings.
+const TOTAL_BYTES: usize = 4 << 20;
+
+/// Bytes around the parts of a file that a template or a rule is likely to keep whole.
+const BORDERS: &[u8] = b"\n@{}%";
+
+/// Length of the fragments into which these parts are cut. Any other substitution changes only those that it touches.
+const FRAGMENT_BYTES: usize = 8;
+
+/// Size of the pieces in which an object is searched.
+const PIECE_BYTES: u64 = 1 << 20;
+
+/// Characters around the names and values in a line of JSON, YAML, `.netrc` or the like.
+const SEPARATORS: &[char] = &[' ', '\t', '"', '\'', ',', ';'];
+
+/// The private files of a workspace at one time.
+#[derive(Debug)]
+pub(crate) struct Traces {
+    store: Store,
+    /// Each with the number of its fragments that show it.
+    files: Vec<(PathBuf, usize)>,
+    search: AhoCorasick,
+    /// For each text of the search, its files, and the number of their fragments for which it counts.
+    weights: Vec<BTreeMap<usize, usize>>,
+    known: Mutex<HashMap<Digest, Option<usize>>>,
+}
+
+impl Traces {
+    /// Reads the private files below a directory, except those that may be sent.
+    pub(crate) fn of(
+        store: &Store,
+        (directory, rule): (&Path, &Rule),
+        is_released: impl Fn(&Path) -> bool,
+    ) -> Result<Self, OnlyHere> {
+        let mut left = private_files::below(directory, rule).map_err(OnlyHere::of_error)?;
+        let (mut files, mut texts, mut total) = (Vec::new(), BTreeMap::new(), 0);
+        while let Some(path) = left.pop() {
+            // What mesh cannot read, the client cannot read either.
+            let Ok(found) = path.symlink_metadata() else { continue };
+            if found.is_dir() && !VERSION_CONTROL.iter().any(|it| path.ends_with(it)) {
+                left.extend(path.read_dir().into_iter().flatten().flatten().map(|it| it.path()));
+            }
+            let is_wanted = found.is_file() && !is_released(&path);
+            let Some(Ok(file)) = is_wanted.then(|| File::open(&path)) else { continue };
+            let mut content = Vec::new();
+            total +=
+                file.take(BEGINNING_BYTES).read_to_end(&mut content).map_err(OnlyHere::of_error)?;
+            if total > TOTAL_BYTES {
+                return Err(OnlyHere::Other(
+                    "the workspace has too many private files; see the setting send.public".into(),
+                ));
+            }
+            let parts = content.split(|byte| BORDERS.contains(byte)).map(<[u8]>::trim_ascii);
+            let fragments = BTreeSet::from_iter(parts.flat_map(fragments_of));
+            let enough = fragments.len().div_ceil(2).max(1);
+            let text = String::from_utf8_lossy(&content);
+            let values = assignments(&text).into_iter().chain(text.lines().flat_map(pairs_of));
+            let secrets =
+                rule.secrets_among(values).0.into_keys().map(|it| (it.as_bytes(), enough));
+            for (text, weight) in fragments.into_iter().map(|it| (it, 1)).chain(secrets) {
+                let weights: &mut BTreeMap<_, _> = texts.entry(text.to_vec()).or_default();
+                weights.insert(files.len(), weight);
+            }
+            files.push((path, enough));
+        }
+        let search = AhoCorasick::new(texts.keys()).map_err(OnlyHere::of_error)?;
+        let weights = texts.into_values().collect();
+        Ok(Self { store: store.clone(), files, search, weights, known: Mutex::default() })
+    }
+
+    /// Checks that an object has no likely secret of a private file, and less than half of its fragments.
+    pub(crate) fn check_object(&self, name: Digest) -> Result<(), OnlyHere> {
+        if self.weights.is_empty() {
+            return Ok(());
+        }
+        let known = self.known.lock().get(&name).copied();
+        let found = match known {
+            Some(found) => found,
+            None => {
+                let object = self.store.open_blob(name).map_err(OnlyHere::of_error)?;
+                self.find(object).map_err(OnlyHere::of_error)?
+            }
+        };
+        self.known.lock().insert(name, found);
+        self.verdict(found)
+    }
+
+    /// Checks the same for a text.
+    pub(crate) fn check_text(&self, text: &str) -> Result<(), OnlyHere> {
+        self.verdict(self.find(text.as_bytes()).map_err(OnlyHere::of_error)?)
+    }
+
+    fn verdict(&self, found: Option<usize>) -> Result<(), OnlyHere> {
+        found.map_or(Ok(()), |file| Err(OnlyHere::PrivateFile(self.files[file].0.clone())))
+    }
+
+    fn find(&self, mut data: impl Read) -> io::Result<Option<usize>> {
+        let (mut seen, mut shown, mut piece) = (BTreeSet::new(), HashMap::new(), Vec::new());
+        while data.by_ref().take(PIECE_BYTES).read_to_end(&mut piece)? > 0 {
+            // Fragments overlap values, and each other.
+            let texts = self.search.find_overlapping_iter(&piece).map(|it| it.pattern());
+            for text in texts.filter(|text| seen.insert(*text)) {
+                for (file, weight) in &self.weights[text.as_usize()] {
+                    let count = shown.entry(*file).or_insert(0);
+                    *count += weight;
+                    if *count >= self.files[*file].1 {
+                        return Ok(Some(*file));
+                    }
+                }
+            }
+            piece.drain(..piece.len().saturating_sub(self.search.max_pattern_len()));
+        }
+        Ok(None)
+    }
+}
+
+/// The last fragment ends with the part.
+fn fragments_of(part: &[u8]) -> impl Iterator<Item = &[u8]> {
+    part.chunks_exact(FRAGMENT_BYTES).chain(part.rchunks_exact(FRAGMENT_BYTES).next())
+}
+
+/// Returns each word of a line as a value, with the word before it as its name.
+fn pairs_of(line: &str) -> impl Iterator<Item = (&str, &str)> {
+    let words = line.split(SEPARATORS).filter(|it| !["", ":", "="].contains(it));
+    std::iter::once("").chain(words.clone()).zip(words)
+}

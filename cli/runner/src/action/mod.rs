@@ -1,0 +1,256 @@
+//! Actions of Remote Execution as [`Work`].
+//!
+//! ```text
+//!   place ─▶ elsewhere: its thunk is offered ──comes back──▶ here: its thunk runs in this process ──cannot──▶ plainly
+//! ```
+//!
+//! Only the first two show which files of the system it uses, so a [plain run](plainly) is never reused.
+
+mod plainly;
+mod service;
+
+use std::sync::{Arc, Weak};
+
+use mesh_events::CommandEnd;
+use mesh_node::driver::Place;
+use mesh_node::leasing::run_answering;
+use mesh_protocol::sched::offload::{Need, Return};
+use mesh_recorder::team::ActionCache;
+use mesh_recorder::{
+    Action, ActionEnd, ActionPlanner, BuildError, ErrorKind, OnlyHere, RemoteResult, Uncacheable,
+};
+use mesh_sandbox::{BestEngine, Engine, Exit, SandboxJob};
+use mesh_store::Store;
+use mesh_store::privacy::Owners;
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use tokio::task::spawn_blocking;
+
+pub use self::service::{Actions, Images};
+use crate::{Items, Session, SessionOptions, Turn, Work};
+
+/// Exit status that a shell reports for a program that was killed.
+const KILLED: u8 = 137;
+
+/// Maximum number of runs of an action in the sandboxes of one place.
+const RUNS_MAX: u32 = 3;
+
+/// The means to run the actions of one workspace.
+struct Runner {
+    store: Store,
+    options: SessionOptions,
+    engine: Arc<BestEngine>,
+    planner: Result<ActionPlanner, OnlyHere>,
+    /// Labels of the actions that have begun to run on this machine. Each lasts as long as its run.
+    here: Mutex<Vec<Weak<str>>>,
+}
+
+impl Runner {
+    /// Lists an action among those that run here, until the result is dropped.
+    fn show_here(&self, label: &str) -> Arc<str> {
+        let (label, mut here) = (Arc::from(label), self.here.lock());
+        here.retain(|it| it.strong_count() > 0);
+        here.push(Arc::downgrade(&label));
+        label
+    }
+}
+
+/// An action that has ended.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ActionRun {
+    /// Its end.
+    pub end: ActionEnd,
+    /// Name of the other member that has made it.
+    pub member: Option<String>,
+    /// True if it is that of an earlier run.
+    pub is_reused: bool,
+    /// Reason why it will not be reused.
+    pub uncacheable: Option<String>,
+}
+
+impl ActionRun {
+    fn of(end: ActionEnd, member: Option<String>) -> Self {
+        Self { end, member, is_reused: false, uncacheable: None }
+    }
+
+    fn event(&self, label: &str) -> CommandEnd {
+        CommandEnd {
+            id: None,
+            argv: vec![label.to_owned()],
+            code: self.end.code,
+            is_reused: self.is_reused,
+            is_disturbed: false,
+            member: self.member.clone(),
+            time: Default::default(),
+            usage: self.end.usage,
+            uncacheable: self.uncacheable.clone(),
+        }
+    }
+}
+
+/// An action to submit. Dropping the way to its result ends it, wherever it runs.
+#[derive(Clone)]
+struct Submitted {
+    action: Arc<Action>,
+    runner: Arc<Runner>,
+    cache: Arc<ActionCache>,
+}
+
+impl Work for Submitted {
+    type Done = Result<ActionRun, BuildError>;
+
+    fn enter(self, session: Session) -> impl Future<Output = Self::Done> {
+        let mut turn = Turn::new(&session, Need::Anywhere, Items::new());
+        async move {
+            while let Some(place) = turn.place().await {
+                let (work, (_waits, given_up)) = (self.clone(), oneshot::channel::<()>());
+                // An attempt blocks at times, so it has a thread while it has a place.
+                let thread = spawn_blocking(move || {
+                    let run = Handle::current().block_on(async {
+                        tokio::select! {
+                            run = work.attempt(place, &turn) => run,
+                            _ = given_up => Ok(None),
+                        }
+                    });
+                    (turn, run)
+                });
+                let run;
+                (turn, run) =
+                    thread.await.map_err(|it| BuildError::new(ErrorKind::Internal, it))?;
+                if let Some(run) = run? {
+                    turn.conclude(run.event(&self.action.label));
+                    return Ok(run);
+                }
+            }
+            Err(BuildError::new(ErrorKind::Unavailable, "no more actions start"))
+        }
+    }
+}
+
+/// Repeats a run in a sandbox that says nothing about its action: watching it may have disturbed it, or the planner had an
+/// old description of a file, which it has now forgotten.
+async fn until_valid<T, F: Future<Output = Result<T, OnlyHere>>>(
+    run: impl Fn() -> F,
+) -> Result<T, OnlyHere> {
+    for _ in 1..RUNS_MAX {
+        let end = run().await;
+        if !matches!(
+            end,
+            Err(OnlyHere::OtherInput(_) | OnlyHere::Uncacheable(Uncacheable::Interrupted))
+        ) {
+            return end;
+        }
+    }
+    run().await
+}
+
+/// Keeps on this machine what a plain run may have made from something private. The same content from a sandbox is free.
+fn mark(store: &Store, run: &ActionRun, is_private: bool) {
+    let (privacy, private) = (store.privacy(), Owners::unknown());
+    for object in run.end.objects() {
+        if is_private {
+            privacy.mark_object(object, &private);
+        } else if run.uncacheable.is_none() && privacy.of_object(object) == private {
+            privacy.mark_object(object, &Owners::default());
+        }
+    }
+}
+
+impl Submitted {
+    /// Returns nothing if the action has come back.
+    async fn attempt(&self, place: Place, turn: &Turn) -> Result<Option<ActionRun>, BuildError> {
+        let Runner { store, planner, .. } = &*self.runner;
+        let _shown = (place == Place::Here).then(|| self.runner.show_here(&self.action.label));
+        let mut is_private = false;
+        let mut run = match place {
+            Place::Elsewhere => match until_valid(|| self.offer(turn)).await {
+                Ok(run) => run,
+                Err(reason) => {
+                    let way = match reason {
+                        OnlyHere::NoResult(_) => Return::NoResult,
+                        _ => Return::Refused,
+                    };
+                    turn.come_back(way, &reason);
+                    return Ok(None);
+                }
+            },
+            Place::Here => match until_valid(|| self.in_sandbox()).await {
+                Ok(end) => ActionRun::of(end, None),
+                Err(reason) if self.action.image.is_some() => {
+                    let text = format!("it cannot run in its image: {reason}");
+                    return Err(BuildError::new(ErrorKind::Unavailable, text));
+                }
+                Err(reason) => {
+                    turn.explain_plain_run(&reason);
+                    is_private = matches!(reason, OnlyHere::PrivateFile(_))
+                        || !planner.as_ref().is_ok_and(|it| it.is_free(&self.action));
+                    let end = plainly::run(store, &self.action).await?;
+                    ActionRun { uncacheable: Some(reason.to_string()), ..ActionRun::of(end, None) }
+                }
+            },
+        };
+        mark(store, &run, is_private);
+        run.end.names.clone_from(&self.action.outputs);
+        if let Err(reason) = self.cache.add(&self.action, &run.end) {
+            run.uncacheable = Some(reason.to_string());
+        }
+        Ok(Some(run))
+    }
+
+    async fn offer(&self, turn: &Turn) -> Result<ActionRun, OnlyHere> {
+        let Runner { store, options, planner, .. } = &*self.runner;
+        let planner = planner.as_ref().map_err(Clone::clone)?;
+        let planning = options.events.planning();
+        let mut command = planner.plan(&self.action)?;
+        drop(planning);
+        let member = turn.force(&mut command).await?;
+        let _planning = options.events.planning();
+        let reduction = store.find_reduction(command.name).ok().flatten();
+        let result = reduction.and_then(|it| command.result(&it)).ok_or(OnlyHere::ResultLost)?;
+        let end = planner.conclude(&self.action, &mut command, &result)?;
+        match end.leaving_link() {
+            Some(path) => Err(OnlyHere::Other(format!(
+                "its output {path:?} is a link that leads out of its files"
+            ))),
+            None => Ok(ActionRun::of(end, member)),
+        }
+    }
+
+    async fn in_sandbox(&self) -> Result<ActionEnd, OnlyHere> {
+        let Runner { store, engine, planner, .. } = &*self.runner;
+        let planner = planner.as_ref().map_err(Clone::clone)?;
+        if engine.working().is_none() || !engine.can_watch() {
+            return Err(OnlyHere::Other(
+                "this machine has no sandbox for it; see `mesh doctor`".to_owned(),
+            ));
+        }
+        let mut command = planner.plan(&self.action)?;
+        let job = SandboxJob::new(command.name, Arc::clone(&command.thunk));
+        let outcome = run_answering((&**engine, store), job, |query| command.answer(query)).await;
+        let outcome = outcome.map_err(|it| OnlyHere::NoResult(it.to_string()))?;
+        let streams = [outcome.stdout, outcome.stderr];
+        if outcome.exit == Exit::TimedOut {
+            let mut end = ActionEnd::new(KILLED, streams.map(|it| it.digest()), outcome.usage);
+            end.is_timed_out = true;
+            return Ok(end);
+        }
+        let Some(report) = outcome.outputs.get(&command.tag).filter(|_| outcome.is_success())
+        else {
+            let messages =
+                store.read(outcome.stderr.digest(), mesh_protocol::limits::STREAM_OBJECT_BYTES);
+            let messages = String::from_utf8_lossy(&messages.unwrap_or_default()).into_owned();
+            // The recorder in the sandbox has the last word.
+            let cause = messages.lines().last().and_then(|it| it.strip_prefix("mesh: "));
+            return Err(command.refusal.clone().unwrap_or_else(|| {
+                OnlyHere::NoResult(cause.unwrap_or("its sandbox has ended early").to_owned())
+            }));
+        };
+        planner.conclude(
+            &self.action,
+            &mut command,
+            &RemoteResult { report: report.clone(), streams },
+        )
+    }
+}

@@ -1,0 +1,141 @@
+//! The actions of one workspace, for as long as its clients send any.
+//!
+//! A session learns how work fares, and stays alone after its node has ended. So each stretch of work gets a new one, and
+//! so does the rest of a stretch when a node appears.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use mesh_events::Event;
+use mesh_protocol::name::Digest;
+use mesh_protocol::sched::offload::{Input, Offloader, Reach};
+use mesh_recorder::team::ActionCache;
+use mesh_recorder::{Action, ActionImage, ActionPlanner, BuildError, RemotePlanner};
+use mesh_sandbox::BestEngine;
+use mesh_store::Store;
+use tokio::task::{block_in_place, spawn_blocking};
+
+use super::{ActionRun, Runner, Submitted};
+use crate::session::UPDATE_INTERVAL;
+use crate::team::ThroughNode;
+use crate::{Session, SessionOptions, workers};
+
+/// Time without work after which a stretch ends.
+const IDLE: Duration = Duration::from_secs(10);
+
+/// Returns the imported image that has a name.
+pub type Images = Arc<dyn Fn(&str) -> Option<ActionImage> + Send + Sync>;
+
+/// Runs actions, and finds their results.
+pub struct Actions {
+    runner: Arc<Runner>,
+    images: Images,
+    current: tokio::sync::Mutex<Weak<Stretch>>,
+}
+
+/// A stretch of work.
+struct Stretch {
+    session: Session,
+    cache: Arc<ActionCache>,
+    /// True if it was used since its keeper has last looked.
+    is_used: AtomicBool,
+    /// True if it takes no more work.
+    is_over: AtomicBool,
+}
+
+impl Actions {
+    /// Prepares for the actions of the workspace that is the directory of `options`.
+    pub fn new(
+        store: &Store,
+        options: SessionOptions,
+        engine: Arc<BestEngine>,
+        images: Images,
+    ) -> Self {
+        let SessionOptions { home, directory, shared, rule, .. } = &options;
+        let planner = RemotePlanner::new(store.clone(), home, directory, shared, Arc::clone(rule));
+        let planner = planner.map(|it| ActionPlanner::new(store.clone(), it, directory.clone()));
+        let runner = Arc::new(Runner {
+            store: store.clone(),
+            options,
+            engine,
+            planner,
+            here: Default::default(),
+        });
+        Self { runner, images, current: Default::default() }
+    }
+
+    /// Returns the imported image that has a name.
+    pub fn image(&self, name: &str) -> Option<ActionImage> {
+        (self.images)(name)
+    }
+
+    /// Returns the labels of the actions that run on this machine, the oldest first.
+    pub fn running_here(&self) -> Vec<String> {
+        self.runner.here.lock().iter().filter_map(|it| Some(it.upgrade()?.to_string())).collect()
+    }
+
+    /// Returns the result that an action would have here, if this member has it, or with `asks_others`, another one.
+    pub async fn find(&self, action: Digest, label: &str, asks_others: bool) -> Option<ActionRun> {
+        let (stretch, images) = (self.stretch().await, Arc::clone(&self.images));
+        let found = spawn_blocking(move || stretch.cache.find(action, &*images, asks_others));
+        let (end, member) = found.await.ok()??;
+        let run = ActionRun { is_reused: true, ..ActionRun::of(end, member) };
+        self.runner.options.events.emit(&Event::CommandEnded(run.event(label)));
+        Some(run)
+    }
+
+    /// Runs an action. Dropping the future ends it.
+    pub async fn run(&self, action: Action) -> Result<ActionRun, BuildError> {
+        let stretch = self.stretch().await;
+        let (runner, cache) = (Arc::clone(&self.runner), Arc::clone(&stretch.cache));
+        stretch.session.submit(Submitted { action: Arc::new(action), runner, cache }).await
+    }
+
+    async fn stretch(&self) -> Arc<Stretch> {
+        let mut current = self.current.lock().await;
+        if let Some(stretch) = current.upgrade().filter(|it| !it.is_over.load(Ordering::Relaxed)) {
+            stretch.is_used.store(true, Ordering::Relaxed);
+            return stretch;
+        }
+        let Runner { store, options, .. } = &*self.runner;
+        let SessionOptions { home, directory, shared, rule, .. } = options;
+        let exchange = Box::new(ThroughNode(home.clone(), Arc::clone(rule)));
+        let is_local = options.policy.reach == Reach::Here;
+        let cache = ActionCache::new(store, (rule, directory, shared), is_local, exchange);
+        let session = Session::open(store, options.clone()).await;
+        session.board().set_mixed();
+        // A client sends each action as soon as it is ready, so a free core should not wait for another one.
+        session.board().apply(Input::Last(true));
+        block_in_place(|| session.update(|| 0));
+        let (is_used, is_over) = Default::default();
+        let stretch = Arc::new(Stretch { session, cache: Arc::new(cache), is_used, is_over });
+        *current = Arc::downgrade(&stretch);
+        tokio::spawn(keep(Arc::clone(&stretch), options.clone()));
+        stretch
+    }
+}
+
+/// Lets time pass for the session of a stretch, until that is over and has no work.
+async fn keep(stretch: Arc<Stretch>, options: SessionOptions) {
+    let (session, mut last_use) = (&stretch.session, Instant::now());
+    while !stretch.is_over.load(Ordering::Relaxed) || Arc::strong_count(&stretch) > 1 {
+        let _ = tokio::time::timeout(UPDATE_INTERVAL, session.changed()).await;
+        if stretch.is_used.swap(false, Ordering::Relaxed) || Arc::strong_count(&stretch) > 1 {
+            last_use = Instant::now();
+        }
+        let is_alone = session.board().query(Offloader::is_alone);
+        let has_missed_node = block_in_place(|| {
+            let waiting = || {
+                (Arc::strong_count(&stretch) - 1)
+                    .saturating_sub(session.board().query(Offloader::running))
+            };
+            session.update(waiting);
+            is_alone
+                && options.policy.reach != Reach::Here
+                && workers::width(&options.home).total > 0
+        });
+        session.board().apply(Input::Tick);
+        stretch.is_over.fetch_or(has_missed_node || last_use.elapsed() > IDLE, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,127 @@
+//! The commands that serve Remote Execution.
+
+pub(crate) mod bazel;
+pub(crate) mod executor;
+
+use std::convert::Infallible;
+use std::hash::Hash;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesh_executor::Executor;
+use mesh_runner::{Actions, Reach, workers};
+use mesh_sandbox::BestEngine;
+use mesh_store::Store;
+use tokio::runtime::Runtime;
+
+use super::xargs::Totals;
+use super::{image, pool, runtime};
+use crate::args::{ActionArgs, PoolArgs, VariableArgs};
+use crate::config::{BuildSettings, Config};
+use crate::error::CliError;
+use crate::exit;
+use crate::record::summary::Unit;
+use crate::ui::escaped;
+use crate::views::{Account, closing};
+
+/// Files at the root of a workspace of Bazel, Pants or Buck2.
+const MARKS: [&str; 6] =
+    ["MODULE.bazel", "REPO.bazel", "WORKSPACE.bazel", "WORKSPACE", "pants.toml", ".buckconfig"];
+
+/// Variables that Pants gives every action. Their keys are no secrets.
+const OF_PANTS: &str = "PANTS_CACHE_KEY_*";
+
+/// Time in which the actions that were ended remove their files.
+const CLEANING: Duration = Duration::from_secs(5);
+
+/// Interval at which the actions that run here are shown.
+const SHOW_EVERY: Duration = Duration::from_secs(1);
+
+/// A server for the workspace around the working directory.
+struct Server {
+    executor: Executor,
+    runtime: Runtime,
+    account: Account,
+    workspace: PathBuf,
+    /// Numbers of the actions that can run here, and on other members.
+    slots: (usize, usize),
+}
+
+impl Server {
+    /// All its actions come from `line`.
+    fn start(store: &Store, args: &ActionArgs, line: impl Hash) -> Result<Self, CliError> {
+        let here = std::env::current_dir().map_err(CliError::io("."))?;
+        let is_root = |it: &&Path| MARKS.iter().any(|mark| it.join(mark).is_file());
+        let workspace = here.ancestors().find(is_root).unwrap_or(&here).to_owned();
+        let share = args.share.iter().map(|it| here.join(it)).collect();
+        let variables =
+            VariableArgs { env: [&args.env[..], &[OF_PANTS.into()]].concat(), env_only: false };
+        let pool = PoolArgs { work: args.work.clone(), share, variables, ..PoolArgs::default() };
+        let (mut options, account) = pool::options(&workspace, &pool, Unit::Commands, line)?;
+        if options.policy.reach != Reach::Here {
+            // A client makes some files itself, so that nobody knows which inputs come from an inner project.
+            let mut inquiry = store.privacy().inquiry();
+            let owners = inquiry.of_all_at(&workspace);
+            if let Err(refusal) = inquiry.check(&owners, false) {
+                pool::note_all([escaped(&format!("all actions run here, because {refusal}"))]);
+                options.policy.reach = Reach::Here;
+            }
+        }
+        account.list_in(options.home.clone());
+        let settings = BuildSettings::of(&Config::of_project()?, (&args.work).into());
+        let runtime = runtime::start()?;
+        let _entered = runtime.enter();
+        let engine = BestEngine::start(store.clone(), settings.sandbox()).map_err(|it| {
+            CliError::new(exit::UNAVAILABLE, it).hint("`mesh doctor` shows the cause")
+        })?;
+        let is_local = options.policy.reach == Reach::Here;
+        let elsewhere = if is_local { 0 } else { workers::slots(&options.home, &options.audience) };
+        let slots = (options.policy.jobs, elsewhere as usize);
+        let of_images = store.clone();
+        let images = Arc::new(move |name: &str| image::for_actions(&of_images, name));
+        let actions = Actions::new(store, options, Arc::new(engine), images);
+        Ok(Self {
+            executor: Executor::new(store.clone(), actions),
+            runtime,
+            account,
+            workspace,
+            slots,
+        })
+    }
+
+    /// Shows the actions that run here in `mesh top`.
+    async fn show_actions(&self) -> Infallible {
+        let mut before = Vec::new();
+        loop {
+            tokio::time::sleep(SHOW_EVERY).await;
+            let now = self.executor.actions().running_here();
+            // A reader sees only the end of the log, which other actions move.
+            if !now.is_empty() || !before.is_empty() {
+                self.account.show_here(&now);
+            }
+            before = now;
+        }
+    }
+
+    /// Ends all actions.
+    fn finish(self, store: &Store, code: u8) -> Result<(), CliError> {
+        self.runtime.block_on(self.executor.stop());
+        self.runtime.shutdown_timeout(CLEANING);
+        sum_up(&self.account, store, code)
+    }
+}
+
+/// Ends the record, and prints its summary if it has actions.
+fn sum_up(account: &Account, store: &Store, code: u8) -> Result<(), CliError> {
+    if !account.is_open() {
+        return Ok(());
+    }
+    let summary = account.finish(store, code)?;
+    let (counts, seconds) = (summary.steps(), summary.elapsed.as_secs_f64());
+    if counts.run + counts.reused > 0 {
+        let line = format!("{}, {seconds:.1} s", Totals(counts));
+        pool::note_all(closing::lines(&summary, Some(code), line));
+    }
+    Ok(())
+}

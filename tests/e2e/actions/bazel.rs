@@ -1,0 +1,128 @@
+//! Bazel in real projects.
+
+use std::process::Command;
+
+use mesh_tests::{MeshHome, Report, binary, finished, skip, target};
+
+use super::team::{WORKER, team};
+
+/// Beginning of each script.
+const START: &str = r#"ip link set lo up; exec 2>&1
+printf 'startup --output_base=%s\n' "$BASE" > "$HOME/own.bazelrc"
+trap 'bazel "--bazelrc=$HOME/own.bazelrc" shutdown; chmod -R u+w "$BASE"; rm -rf "$BASE"' EXIT
+plain() { bazel "--bazelrc=$HOME/own.bazelrc" "$@"; }
+meshed() { mesh bazel --report "$HOME/$1.json" $WHERE "--bazelrc=$HOME/own.bazelrc" "${@:2}"; }
+products() { find -L bazel-bin -name '*.runfiles' -prune -o -type f ! -name '*.d' \( -name '*.[ao]' -o -perm -100 -size +9 \) -print | sort | xargs sha256sum; }
+"#;
+
+/// Copies of a package of Debian, in which Bazel runs without a network.
+struct Project {
+    directory: tempfile::TempDir,
+    package: &'static str,
+}
+
+impl Project {
+    fn new(package: &'static str) -> Option<Self> {
+        if !rustix::process::geteuid().is_root() {
+            skip::unable("only root can give a colleague other tools");
+            return None;
+        }
+        if !["bazel-7/bin/bazel", &format!("sources/{package}")]
+            .iter()
+            .all(|it| target().join(it).exists())
+        {
+            skip::missing(format!(
+                "Bazel or {package} is missing: run tests/prepare/bazel, and tests/prepare/sources {package}"
+            ));
+            return None;
+        }
+        Some(Self { directory: tempfile::tempdir().unwrap(), package })
+    }
+
+    /// Runs lines of bash in a new copy.
+    #[track_caller]
+    fn run(&self, user: &MeshHome, copy: &str, lines: &str) -> String {
+        let (home, source) = (self.directory.path(), target().join("sources").join(self.package));
+        let lines = format!(
+            "{START}mkdir -p {copy}; cp -R {}/. {copy}; cd {copy}\n{lines}",
+            source.display()
+        );
+        let path = format!(
+            "{}:{}:/usr/bin:/bin:/usr/sbin",
+            binary().parent().unwrap().display(),
+            target().join("bazel-7/bin").display()
+        );
+        let mut command = Command::new("unshare");
+        command
+            .args(["--net", "--mount", "bash", "-ec", &lines])
+            .current_dir(home)
+            .env_clear()
+            .envs(user.variables());
+        command
+            .env("PATH", path)
+            .env("HOME", home)
+            .env("BASE", home.join("base"))
+            .env("USER", "root");
+        finished(command.output().unwrap()).ok()
+    }
+
+    /// Returns the numbers of actions that have run, that were reused, and that have run on another member.
+    fn counts(&self, name: &str) -> [u64; 3] {
+        let report = Report::read(&self.directory.path().join(format!("{name}.json")));
+        [
+            report.executed,
+            report.reused,
+            report.json["elsewhere"].as_u64().unwrap_or_else(|| panic!("{}", report.json)),
+        ]
+    }
+}
+
+/// Builds and tests on the worker, and then as a colleague. `header` is one of the system that only some sources read.
+fn shares(package: &'static str, targets: &str, header: &str) {
+    let (Some(project), Some(mut members)) = (Project::new(package), team()) else { return };
+    let first = format!(
+        "plain test {targets}; plain build {targets}; products > ~/plain; test -s ~/plain; plain clean
+         WHERE=--remote-only meshed first test {targets}; meshed rest build {targets} --remote_download_all; products | diff ~/plain -"
+    );
+    let said = project.run(members.home(0), "first", &first);
+    let [run, reused, elsewhere] = project.counts("first");
+    assert!(run > 20 && (reused, elsewhere) == (0, run), "{run} {reused} {elsewhere}\n{said}");
+    members.take(WORKER).kill();
+    let second = format!(
+        r#"meshed same test {targets} --remote_download_all; meshed rest build {targets} --remote_download_all
+           products | diff ~/plain -
+           replace() {{ rm -f ~/other; cp "$1" ~/other; echo "$2" >> ~/other; mount --bind ~/other "$1"; plain clean; }}
+           replace {header} '#define OF_COLLEAGUE'; meshed header build {targets}; umount {header}
+           replace "$(gcc -print-prog-name=cc1plus)" 'next release'; meshed compiler build {targets} --output_groups=compilation_outputs"#
+    );
+    let said = project.run(members.home(2), "another/path", &second);
+    assert_eq!(project.counts("same"), [0, run, 0], "{said}");
+    assert!(matches!(project.counts("header"), [(1..), (1..), 0]), "{said}");
+    assert!(matches!(project.counts("compiler"), [(1..), 0, 0]), "{said}");
+}
+
+#[test]
+fn double_conversion_runs_on_a_member_without_programs_and_a_colleague_reuses_it() {
+    shares("double-conversion", "//...", "/usr/include/c++/*/locale");
+}
+
+#[test]
+fn googletest_does_so_too() {
+    shares("googletest", "//:gtest_samples //:sample9_unittest", "/usr/include/netdb.h");
+}
+
+#[test]
+fn short_tests_stay_in_their_sandboxes_and_a_failed_one_has_its_log_and_its_own_report() {
+    let Some(project) = Project::new("double-conversion") else { return };
+    let lines = r#"mkdir own; cd own
+        printf '#!/bin/sh\necho the log; echo "<own/>" > $XML_OUTPUT_FILE; exit 1\n' > fails.sh; chmod +x fails.sh
+        echo 'sh_test(name = "fails", srcs = ["fails.sh"])' > BUILD
+        printf '#!/bin/sh\n' > passes.sh; chmod +x passes.sh; echo 'sh_test(name = "passes", srcs = ["passes.sh"])' >> BUILD
+        meshed short test :passes --runs_per_test=20
+        meshed failed test :fails || echo "status $?"; cat ../bazel-testlogs/own/fails/test.{log,xml}; meshed none version"#;
+    let said = project.run(&MeshHome::new(), "first", lines);
+    for wanted in ["status 3", "the log", "<own/>", "Build label"] {
+        assert!(said.contains(wanted), "{wanted}: {said}");
+    }
+    assert!(!said.contains("had to run here"), "{said}");
+}
