@@ -588,7 +588,9 @@ def exception(kind: Any, arguments: Tuple[Any, ...]) -> Any:
 
 
 def without_lines(code: types.CodeType) -> types.CodeType:
-    """Returns the code as if all of it stood in line 1, so that it does not depend on its place in a file."""
+    """Returns the code as if all of it stood in line 1 of no file, so that it does not depend on its place."""
+    # cloudpickle uses this name too, but only since 3.1.3.
+    code = code.replace(co_filename="<dynamic-code>")
     units = len(code.co_code) // 2
     if sys.version_info >= (3, 11):
         # Entries of up to eight units: no columns (13), and the same line.

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from mesh import _changes, _packages
+from mesh import _changes, _encoding, _packages
 
 MAIN = '''
 import math, os, shapes, units
@@ -68,6 +68,11 @@ def test_a_name_stays(plain, tmp_path):
         "more.py": "# A comment.\n\nSCALE   =  5  # and another\n",
     }
     assert name_of(tmp_path / "project", files, PYTHONHASHSEED="7") == plain
+
+
+def test_code_loses_its_file_whatever_cloudpickle_does():
+    codes = [_encoding.without_lines(compile("1", file, "eval")) for file in ("/a/main.py", "/b/other.py")]
+    assert [code.co_filename for code in codes] == ["<dynamic-code>"] * 2
 
 
 @pytest.mark.parametrize(
