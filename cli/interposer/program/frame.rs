@@ -54,6 +54,9 @@ pub const ROOM_MAGIC: [u8; 16] = *b"\x89mesh-real-room:";
 /// First byte in that place if the path of one tool follows instead. The program then stands for this tool.
 pub const TOOL_MARK: u8 = b'=';
 
+/// First byte in that place if the program stands for a compiler cache. It then acts as a [`LAUNCHER`] under any name.
+pub const LAUNCHER_MARK: u8 = b'>';
+
 /// Size of that place, in bytes: the maximum length of a path in Linux.
 pub const ROOM: usize = 4096;
 

@@ -20,7 +20,7 @@ mod syscall;
 use core::ffi::CStr;
 
 use frame::{
-    ANSWER_HEAD, DONE, LAUNCHER, MAGIC, PRELOAD_MARK, REQUEST_HEAD, ROOM, ROOM_MAGIC, SCRUBBED,
+    ANSWER_HEAD, DONE, LAUNCHER, LAUNCHER_MARK, MAGIC, PRELOAD_MARK, REQUEST_HEAD, ROOM, ROOM_MAGIC, SCRUBBED,
     SOCKET_VARIABLE, TOOL, TOOL_MARK, WATCHED_TOOL,
 };
 use sys::{Buffer, Descriptor, Error, Kind, Start};
@@ -51,7 +51,7 @@ fn run(start: &mut Start) -> u8 {
         return run_with_library(start);
     }
     let called = start.arguments.first().unwrap_or(c"").to_bytes();
-    if called.ends_with(LAUNCHER.as_bytes()) {
+    if called.ends_with(LAUNCHER.as_bytes()) || room().next() == Some(LAUNCHER_MARK) {
         start.arguments.remove_first();
     }
     if let Some(socket) = supervisor(start)

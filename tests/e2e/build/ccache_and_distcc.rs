@@ -46,6 +46,26 @@ fn report(project: &Project, home: &MeshHome, variables: &[(&str, &str)], option
     serde_json::from_slice(&fs::read(project.report_path()).unwrap()).unwrap()
 }
 
+#[test]
+fn calls_through_sccache_are_steps_and_only_its_own_commands_reach_it() {
+    // The real one would leave a server behind. This one prints its arguments, and compiles nothing.
+    let project = project().configured("mkdir bin; cp /bin/echo bin/sccache");
+    let sccache = project.directory().join("bin/sccache").display().to_string();
+    for (compiler, options) in [("cc", ""), ("/usr/bin/cc", "--no-bind"), ("gcc", "--eager")] {
+        let (home, call) = (MeshHome::new(), format!("{sccache} {compiler}"));
+        for counts in [[3, 0, 0], [0, 3, 0]] {
+            let report = report(&project, &home, &[("CC", &call)], options);
+            let found = ["executed", "reused", "local_count"].map(|it| number(&report, it));
+            assert_eq!(found, counts, "{call}: {report}");
+            run(project.command(project.directory().join("sub/prog"))).ok();
+        }
+    }
+    project.edit(
+        "printf 'all:\\n\\t@bin/sccache --version cc\\n\\t@bin/sccache nvcc a.cu\\n' > Makefile",
+    );
+    assert_eq!(run(mesh(&project, &MeshHome::new(), "make")).ok(), "--version cc\nnvcc a.cu");
+}
+
 /// Returns the number of thunks that a member ran.
 fn runs_of(report: &Value, name: &str) -> u64 {
     let peers = report["peers"].as_array().unwrap();

@@ -93,7 +93,7 @@ fn the_name_of_a_build_tool_is_a_command() {
     for (setup, line) in [
         ("cmake -B b", "cmake --build b -- -s"),
         ("cmake -B b -G Ninja", "-C b ninja -v"),
-        ("meson setup b", "meson compile -C b"),
+        ("CC=gcc meson setup b", "meson compile -C b"),
     ] {
         if ["cmake", "ninja", "meson"].into_iter().all(skip::has_program) {
             project.reset();

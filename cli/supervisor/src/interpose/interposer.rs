@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use mesh_frontend::Inode;
 use mesh_interposer::PROGRAM;
-use mesh_interposer::frame::{PRELOAD_MARK, ROOM, ROOM_MAGIC, TOOL_MARK};
+use mesh_interposer::frame::{LAUNCHER_MARK, PRELOAD_MARK, ROOM, ROOM_MAGIC, TOOL_MARK};
 use mesh_protocol::name::Digest;
 use mesh_store::{Store, files};
 use mesh_watch::Pid;
@@ -63,6 +63,11 @@ pub fn program_for_calls(home: &Path) -> io::Result<PathBuf> {
 /// Returns an interposer that stands for the tool at this real path, in a file without a name.
 pub(crate) fn for_tool(tool: &Path) -> io::Result<File> {
     in_memory(&[&[TOOL_MARK], tool.as_os_str().as_bytes()].concat())
+}
+
+/// Returns an interposer that takes its tool from its first argument.
+pub(super) fn as_launcher() -> io::Result<File> {
+    in_memory(&[LAUNCHER_MARK])
 }
 
 /// Returns an interposer that starts a program with a library, whose path has no blank.

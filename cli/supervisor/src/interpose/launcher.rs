@@ -1,15 +1,23 @@
-//! Interposes rustc, which Cargo calls by the absolute path of its toolchain.
+//! Puts the interposer in the place of a launcher: a program that gets a compiler's call as its arguments.
 //!
-//! Cargo runs the program in `RUSTC_WRAPPER` with rustc's path and arguments. Here this is the
+//! Cargo calls rustc by the absolute path of its toolchain. It runs the program in `RUSTC_WRAPPER` with rustc's path and arguments. Here this is the
 //! interposer, through a link named [`LAUNCHER`]. It takes the place of a compiler cache, but not of
 //! any other program that the user has chosen.
+//!
+//! Meson calls compilers through sccache wherever that is installed. Unlike ccache, sccache cannot be turned off, and
+//! leaves the compile to a server outside of the build. Its start is therefore redirected.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
+use mesh_frontend::Tool;
 use mesh_interposer::frame::LAUNCHER;
+
+use super::binding::is_program;
+use super::interposer;
 
 /// Variable with the program through which Cargo calls rustc.
 pub(crate) const VARIABLE: &str = "RUSTC_WRAPPER";
@@ -38,6 +46,14 @@ pub(crate) fn for_cargo(interposer: &Path, directory: &Path) -> io::Result<Optio
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => Ok(Some(launcher)),
     }
+}
+
+/// Returns the program that a call of execve(2) should start instead of `program`, if that is sccache with a tool.
+pub(crate) fn for_sccache(program: &Path, words: impl FnOnce() -> Vec<OsString>) -> Option<File> {
+    let has_tool = || words().get(1).is_some_and(|it| Tool::suggested_by(it.as_ref()).is_some());
+    // A script of that name may do more than cache.
+    let is_sccache = program.ends_with("sccache") && is_program(program);
+    (is_sccache && has_tool()).then(interposer::as_launcher)?.ok()
 }
 
 fn is_cache(program: &OsStr) -> bool {

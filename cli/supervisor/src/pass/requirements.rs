@@ -46,7 +46,7 @@ pub(super) struct Requirements {
     pub(super) tool: Option<PathBuf>,
     /// Program that the call starts, although [mesh has to run it](super::privileged).
     pub(super) privileged: Option<PathBuf>,
-    /// Program that starts a `make` with the library of mesh.
+    /// Program that starts a `make` with the library of mesh, or a tool without sccache.
     pub(super) starter: Option<Arc<File>>,
     /// Copy of a placeholder that the call starts.
     pub(super) copy: Option<FileCopy>,

@@ -33,9 +33,9 @@ use super::siblings::Siblings;
 use super::{CurrentPass, ExecutionMode, Pass, privileged};
 use crate::interpose::binding::Binding;
 use crate::interpose::by_path::ToolFiles;
-use crate::interpose::interposer;
 use crate::interpose::preload::Starters;
 use crate::interpose::unknown::UnknownCompilers;
+use crate::interpose::{interposer, launcher};
 
 /// Answers calls until no process of the build is left. Blocks.
 pub(crate) fn serve(listener: Listener, current: &CurrentPass) {
@@ -114,7 +114,8 @@ impl SyscallHandler {
                 let pass = &self.shared.pass;
                 let find = || self.starters.replacing(&pass.context.home, path, &notification.raw);
                 let starter = (!pass.questions.is_closed()).then(find).flatten();
-                Requirements { starter, ..self.execute(pid, path, *arguments) }
+                let others = self.execute(pid, path, *arguments);
+                Requirements { starter: starter.or(others.starter), ..others }
             }
             SystemCall::Stat(path)
                 if self.recipe_runners.contains(&pid) || self.only_renames(pid, path) =>
@@ -261,6 +262,8 @@ impl SyscallHandler {
                 Some(file) => self.tool_files.starts_generator(file, pid).then(|| file.clone()),
                 None => self.tool_files.started_at(&path, pid),
             };
+            let words = || read_arguments(pid, arguments);
+            requirements.starter = launcher::for_sccache(&path, words).map(Arc::new);
         }
         requirements
     }

@@ -185,6 +185,8 @@ endif()
         .except(&[Watched, Local("configure probe")]);
     meson: Trial::of(&[("meson.build", MESON), ("bad.c", "int a(\n"), ("main.c", MAIN)])
         .builds(&["meson setup build", "ninja -C build -j1 -k0"])
+        // Meson would use an installed sccache, whose server gives plain builds the objects of other directories.
+        .set("CC", "cc")
         // They contain pickled objects, times, and names of temporary directories.
         .ignore(&["build/.ninja_log", "build/.ninja_deps", "build/meson-private",
             "build/meson-logs", "build/meson-info"])
