@@ -1,6 +1,7 @@
 //! Finds results in the memo by their [second keys](SecondKey), files new ones under these, and keeps what samples have
 //! shown about toolchains.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -8,9 +9,9 @@ use std::sync::Arc;
 use mesh_protocol::codec::Message as _;
 use mesh_protocol::graph::Outputs;
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
-use mesh_protocol::relocation::{self, Agreement, ORIGIN, Origin, SecondKey, Verdict};
+use mesh_protocol::relocation::{Agreement, ORIGIN, Origin, SecondKey, Verdict};
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk};
-use mesh_store::{Store, files};
+use mesh_store::{ObjectCopy, Store, files};
 
 use crate::in_place::in_place;
 
@@ -160,10 +161,9 @@ fn converted(store: &Store, own: &Origin, found: &Origin, result: &Reduction) ->
     let mut converted = Reduction { thunk: own.thunk(), ..result.clone() };
     for (tag, output) in converted.outputs.iter_mut().filter(|_| own.has_other_build(found)) {
         let OutputObject::File { name, .. } = output else { return None };
-        let bytes =
-            own.convert(found, tag, store.read(name.digest(), CONVERTED_BYTES_MAX).ok()?)?;
-        if relocation::is_converted(tag) {
-            *name = ValueName(store.put_bytes(&bytes).ok()?);
+        let bytes = ObjectCopy::of(store, name.digest(), CONVERTED_BYTES_MAX).ok()?;
+        if let Cow::Owned(changed) = own.convert(found, tag, &bytes)? {
+            *name = ValueName(store.put_bytes(&changed).ok()?);
         }
     }
     Some(converted)

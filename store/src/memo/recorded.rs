@@ -128,9 +128,9 @@ impl ObjectCopy {
     /// [origin](Store::origin). A large one is hashed only once, since branches and reverts bring it back.
     pub fn name_with_root(&self, store: &Store, origin: Digest, root: &str) -> Digest {
         let table = &store.inner().recorded.origins;
-        let subject = format!("{} {origin} {root}", env!("CARGO_PKG_VERSION"));
-        let subject =
-            Some(Digest::of(subject.as_bytes())).filter(|_| origin.length >= NAMED_BYTES_MIN);
+        let subject = (origin.length >= NAMED_BYTES_MIN).then(|| {
+            Digest::of(format!("{} {origin} {root}", env!("CARGO_PKG_VERSION")).as_bytes())
+        });
         let known = subject.and_then(|it| digest_from(&with_key(&it, 1, |key| table.get(key))?));
         let content = known.unwrap_or_else(|| Digest::of(self));
         if let (Some(subject), None) = (subject, known) {

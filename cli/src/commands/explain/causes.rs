@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::differences;
 use crate::commands::resolve::thunk;
 use crate::config::home::open_store;
-use crate::views::timeline::{Redaction, Timeline};
+use crate::views::timeline::{Redaction, Step, Timeline};
 
 /// Maximum number of steps that are compared with their predecessors. Each comparison reads all input trees.
 const COMPARED: usize = 100;
@@ -62,6 +62,16 @@ pub(crate) fn of_build(timeline: &Timeline) -> Causes {
 /// Returns the reasons of one step; `None` if there is no such step.
 pub(crate) fn of_step(timeline: &Timeline, number: usize) -> Option<Vec<String>> {
     (number < timeline.steps.len()).then(|| Explainer::new(timeline).reasons(number))
+}
+
+/// Returns the steps that a function selects, each with its reasons.
+pub(super) fn of_steps(
+    timeline: &Timeline,
+    selects: impl Fn(&Step) -> bool,
+) -> Vec<(&Step, Vec<String>)> {
+    let explainer = Explainer::new(timeline);
+    let steps = timeline.steps.iter().enumerate().filter(|(_, step)| selects(step));
+    steps.map(|(number, step)| (step, explainer.reasons(number))).collect()
 }
 
 const UNCHANGED: &str =

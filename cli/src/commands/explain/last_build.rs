@@ -86,10 +86,7 @@ fn selects(pattern: &str, action: &str) -> bool {
 /// Explains the actions of the targets that a label or a pattern stands for.
 pub(super) fn explain_target(label: &str, json: bool) -> Result<(), CliError> {
     let timeline = last()?;
-    let steps = timeline.steps.iter().enumerate().filter(|(_, step)| selects(label, &step.text));
-    let steps = Vec::from_iter(
-        steps.map(|(number, step)| (step, causes::of_step(&timeline, number).unwrap_or_default())),
-    );
+    let steps = causes::of_steps(&timeline, |step| selects(label, &step.text));
     if steps.is_empty() {
         let text = format!("no action of {label} has run in the last build with steps");
         return Err(CliError::new(exit::NOT_FOUND, text)

@@ -4,6 +4,7 @@
 //! the thunk. Another thunk with the same key finds that result through its origin, so that all rules for results apply
 //! to it: whose results count, who keeps them, and how they are withdrawn. [`Origin::verdict`] decides whether it is used.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
@@ -206,18 +207,19 @@ impl Origin {
         name.is_some_and(|name| replace_directory(&text, name, "", true) != text)
     }
 
-    /// Converts an output that was made in the build directory of another origin. Returns `None` if it depends on that.
-    pub fn convert(&self, found: &Self, tag: &Tag, bytes: Vec<u8>) -> Option<Vec<u8>> {
+    /// Converts an output that was made in the build directory of another origin. Returns `None` if it depends on that,
+    /// and the given bytes if it needs no change.
+    pub fn convert<'b>(&self, found: &Self, tag: &Tag, bytes: &'b [u8]) -> Option<Cow<'b, [u8]>> {
         let (own, other) = (self.build.as_ref()?, found.build.as_ref()?);
         if super::is_converted(tag) {
             let convert = |word: &str| replace_directory(word, other, own, true);
-            return convert_dependencies(tag, std::str::from_utf8(&bytes).ok()?, convert)
-                .map(String::into_bytes);
+            return convert_dependencies(tag, std::str::from_utf8(bytes).ok()?, convert)
+                .map(|it| it.into_bytes().into());
         }
         // Assembler in a source can ask for debug information, which has the working directory after a mapped root.
         let mapped = [&self.mapped_root, other.strip_prefix(common_root())?].concat();
-        let mut ends = memchr::memmem::find_iter(&bytes, &mapped).map(|at| at + mapped.len());
-        (!ends.any(|end| matches!(bytes.get(end), Some(b'/' | 0)))).then_some(bytes)
+        let mut ends = memchr::memmem::find_iter(bytes, &mapped).map(|at| at + mapped.len());
+        (!ends.any(|end| matches!(bytes.get(end), Some(b'/' | 0)))).then_some(bytes.into())
     }
 }
 
@@ -294,8 +296,8 @@ mod tests {
     fn only_dependency_files_may_name_another_build_directory() {
         let [own, found] = ["/out", "/build"].map(|it| keyed(it, "a1", "gcc1", false).1);
         let convert = |tag: &str, text: &str| {
-            let converted = own.convert(&found, &tag.parse().unwrap(), text.into());
-            converted.map(|it| String::from_utf8(it).unwrap())
+            let converted = own.convert(&found, &tag.parse().unwrap(), text.as_bytes());
+            converted.map(|it| String::from_utf8(it.into()).unwrap())
         };
         let rule = |build| format!("a.o: {COMMON_ROOT}/{build}/a.h {COMMON_ROOT}/builder.h\n");
         assert_eq!(convert("d", &rule("build")), Some(rule("out")));
@@ -303,7 +305,8 @@ mod tests {
         assert_eq!(convert("out", "/proc/self/cwd/build\0"), None);
         // Debug information has short names after a number, which may be that of a slash.
         let own = Origin { mapped_root: "/cwd".to_owned(), ..own.clone() };
-        let converts = |text: &str| own.convert(&found, &"out".parse().unwrap(), text.into());
-        assert!(converts("/build\0").is_some() && converts("/cwd/build\0").is_none());
+        let converts = |bytes| own.convert(&found, &"out".parse().unwrap(), bytes);
+        assert!(matches!(converts(b"/build\0"), Some(Cow::Borrowed(_))));
+        assert_eq!(converts(b"/cwd/build\0"), None);
     }
 }
