@@ -173,8 +173,6 @@ fn plan_with(
         if context.only_joins {
             // A linker only reads its libraries, and the store would need a second copy of an executable one.
             context.view.regular_files.values_mut().for_each(|it| it.file.executable = false);
-            // A linker spends a fifth of its time on page faults. With this, glibc asks for huge pages for its heap.
-            environment.insert("GLIBC_TUNABLES".to_owned(), "glibc.malloc.hugetlb=1".to_owned());
         }
     }
     let mut all = outputs::expected(&call);
