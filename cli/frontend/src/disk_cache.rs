@@ -3,6 +3,7 @@
 //! Nothing depends on them: an entry that is missing, damaged, or from another version of mesh is found out again. Each
 //! entry is a file in one of 256 directories. It has a hash of its key and content, and then the compressed content.
 
+use std::cell::RefCell;
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,7 @@ use mesh_protocol::name::{Digest, Hasher};
 use mesh_store::files;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use zstd::bulk::Decompressor;
 
 use crate::view::identity::FileStamp;
 
@@ -28,6 +30,11 @@ const ENTRY_BYTES_MAX: usize = 16 << 20;
 static VERSION: LazyLock<String> =
     LazyLock::new(|| format!("{:?}", (env!("CARGO_PKG_VERSION"), FileStamp::at("/proc/self/exe"))));
 
+thread_local! {
+    /// A new one asks the processor for its features. In a virtual machine, that takes longer than a small entry.
+    static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
+}
+
 /// The entries in a home. Without a home, there are none.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DiskCache<'h>(pub(crate) Option<&'h Path>);
@@ -38,7 +45,8 @@ impl DiskCache<'_> {
         let (_, packed) =
             bytes.split_first_chunk().filter(|(hash, rest)| **hash == seal(key, rest))?;
         let length = zstd::zstd_safe::get_frame_content_size(packed).ok()??;
-        let bytes = zstd::bulk::decompress(packed, ENTRY_BYTES_MAX.min(length as usize)).ok()?;
+        let length = ENTRY_BYTES_MAX.min(length as usize);
+        let bytes = DECOMPRESSOR.with_borrow_mut(|it| it.decompress(packed, length)).ok()?;
         let format = bincode::config::standard().with_limit::<ENTRY_BYTES_MAX>();
         Some(bincode::serde::decode_from_slice(&bytes, format).ok()?.0)
     }

@@ -16,7 +16,7 @@ use crate::lex::nasm::{self, NasmDirectives};
 use crate::lex::outline::{Outline, outline};
 use crate::lex::{self, Directives, SourceSyntax};
 use crate::plan::FileSource;
-use crate::reason::PlanResult;
+use crate::reason::{FrontendError, PlanResult};
 
 /// A cache by the content of a file and by the way `K` of reading it.
 pub(crate) type ByContent<K, T> = RwLock<HashMap<(ValueName, K), Arc<T>>>;
@@ -94,8 +94,19 @@ impl Context<'_> {
     ) -> PlanResult<Arc<Outline>> {
         let shared = &self.caches.texts.outlines[usize::from(with_text)];
         let cache = if is_shared { shared } else { &ByContent::default() };
-        let make = |bytes: &[u8]| outline(bytes, &self.caches.symbols, with_text);
-        self.by_content(cache, real, file, SourceSyntax::C, make)
+        let (key, directives) =
+            ((content_of(real, file)?, SourceSyntax::C), &self.caches.texts.directives);
+        // The scan needs the directives next, and would read and hash the file again.
+        let mut found = None;
+        let lines = self.by_content(cache, real, file, SourceSyntax::C, |bytes| {
+            let is_known = directives.read().contains_key(&key);
+            found = (!is_known).then(|| Arc::new(lex::directives(bytes, key.1)));
+            outline(bytes, &self.caches.symbols, with_text)
+        })?;
+        if let Some(found) = found.filter(|_| !self.has_read_changed_file.get()) {
+            directives.write().insert(key, found);
+        }
+        Ok(lines)
     }
 
     /// Returns the result of `make` for the content of a file, from the cache if it is there.
@@ -107,9 +118,7 @@ impl Context<'_> {
         key: K,
         make: impl FnOnce(&[u8]) -> T,
     ) -> PlanResult<Arc<T>> {
-        let Source::Value(name) = file.source else {
-            return Err(crate::reason::FrontendError::NeedsContent(vec![real.into()]));
-        };
+        let name = content_of(real, file)?;
         let key = (name, key);
         if let Some(known) = cache.read().get(&key) {
             return Ok(Arc::clone(known));
@@ -127,5 +136,12 @@ impl Context<'_> {
             self.has_read_changed_file.set(true);
         }
         Ok(made)
+    }
+}
+
+fn content_of(real: &str, file: &FileSource) -> PlanResult<ValueName> {
+    match file.source {
+        Source::Value(name) => Ok(name),
+        Source::Output(_) => Err(FrontendError::NeedsContent(vec![real.into()])),
     }
 }

@@ -104,6 +104,14 @@ fn is_ambiguous(bytes: &[u8]) -> bool {
         || ["??/\n", "??/\r", "\"GCC target", "\"GCC optimize"].into_iter().any(has)
 }
 
+/// Returns the length of the first line, if it has nothing that could hide its end or make its tokens ambiguous.
+fn plain_line(bytes: &[u8]) -> Option<usize> {
+    let line = &bytes[..memchr::memchr(b'\n', bytes)?];
+    let matters = |byte: &u8| matches!(byte, b'"' | b'\'' | b'/' | b'\\' | b'?' | b'%' | 0xc2);
+    // Without an early end, the compiler uses vector instructions.
+    (!line.iter().fold(false, |any, byte| any | matters(byte))).then_some(line.len())
+}
+
 /// State of reading one file. Its methods return `None` if the file has no reliable outline.
 struct Reader<'a> {
     lexer: Lexer<'a>,
@@ -139,6 +147,12 @@ impl<'a> Reader<'a> {
     }
 
     fn line_of_text(&mut self, text: &mut Vec<Token>) -> Option<()> {
+        if !self.with_text
+            && let Some(length) = plain_line(&self.lexer.bytes[self.lexer.at..])
+        {
+            self.lexer.at += length;
+            return Some(());
+        }
         while let Some(is_spaced) = self.before_token() {
             let spelling = self.spelling()?;
             if !self.with_text {

@@ -16,7 +16,7 @@ use mesh_store::{Store, StoreOptions};
 use mesh_tests::{Fuzz, Random, skip};
 
 use super::dependencies_in;
-use crate::lex::outline::outline;
+use crate::lex::outline::{Line, outline};
 use crate::lex::tokens::Symbols;
 use crate::{
     Call, FileSource, Files, Frontends, LocalReason, PathDependence, Plan, PlannedThunk, ReadError,
@@ -445,6 +445,22 @@ fn endless_macros_and_includes_end_the_evaluation() {
 #[test]
 fn damaged_sources_have_outlines() {
     Fuzz::new("source").run(|bytes| outline(bytes, &Symbols::default(), true).len() > 1);
+}
+
+#[test]
+fn an_outline_has_the_same_directives_with_and_without_its_text() {
+    let parts = "\n|\n|\n|\n#define A 1\n|\n#undef B\n|#|%:|%|/*|*/|//|/|\"|'|\\|\\\n|R\"(|)\"|1|a| |?|??=|\u{a0}|é|_Pragma(";
+    let parts = Vec::from_iter(parts.split('|'));
+    for seed in 0..20_000 {
+        let (mut random, symbols) = (Random::of(seed), Symbols::default());
+        let text = String::from_iter((0..20).map(|_| *random.choose(&parts)));
+        let [without, with] = [false, true].map(|with_text| {
+            let lines = outline(text.as_bytes(), &symbols, with_text);
+            let directives = lines.iter().filter(|it| !matches!(it, Line::Text(_)));
+            format!("{:?}", Vec::from_iter(directives))
+        });
+        assert_eq!(without, with, "seed {seed}: {text:?}");
+    }
 }
 
 #[test]
