@@ -12,8 +12,9 @@ use std::time::{Duration, SystemTime};
 use crate::load::{self, Load};
 use crate::{Finished, MeshHome, Report, Snapshot, binary, finished, skip};
 
-/// Modification time of the sources of [`Project::made`]: a day in 2001.
-const SOURCE_TIME: Duration = Duration::from_secs(1_000_000_000);
+/// Modification time of the sources of [`Project::made`]: a day in 2004. With the time that files have in a sandbox, tests
+/// would miss what depends on it.
+const SOURCE_TIME: Duration = Duration::from_secs(1_100_000_000);
 
 /// The sources of a project, and the directory in which they are built.
 pub struct Project {

@@ -34,7 +34,7 @@ pub enum LocalReason {
     /// The compiler rejects a precompiled header, or selects one of several by itself.
     #[error("precompiled header {0} may not be valid")]
     PrecompiledHeader(String),
-    /// The call makes a precompiled header with clang.
+    /// The call makes or uses a precompiled header with clang.
     #[error(
         "a precompiled header of clang has the times of files (-Xclang -fno-pch-timestamp omits them)"
     )]

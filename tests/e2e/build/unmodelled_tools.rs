@@ -168,3 +168,18 @@ fn modules_of_clang_are_remembered() {
         assert!(matches!(counts(&report), [2, reused, 0] if (reused > 0) == is_known), "{report}");
     }
 }
+
+#[test]
+fn a_precompiled_header_with_times_works_for_a_compile_that_denies_them() {
+    let makefile = "all:\n\tclang -x c-header all.h -o h.pch\n\tclang -Xclang -fno-pch-timestamp -include-pch h.pch -c a.c\n";
+    let files = [
+        ("Makefile", makefile),
+        ("all.h", "enum { FIRST = __COUNTER__ };\n"),
+        ("a.c", "int counter = __COUNTER__;\n"),
+    ];
+    let (project, mesh) = (Project::made(files), MeshHome::new());
+    let expected = plain(&project, "make");
+    let (_, report) = end(&project, start(&project, &mesh, &[], "make"));
+    expected.differences(&project.snapshot(), &[]).assert_none("the object");
+    assert_eq!(report["local_count"], 1, "{report}");
+}

@@ -135,7 +135,6 @@ fn plan_with(
         native::spell_out(&context.prober(), &compiler, given, &call)?;
     let maps = Maps::of(&context, &call);
     let is_changed = !call.native.is_empty()
-        || call.precompiled.is_some()
         || words.len() != given.len()
         || context.mapping == PathMapping::All;
     if call.database.is_some() && is_changed {
@@ -218,10 +217,6 @@ fn plan_with(
     let mut arguments = vec![name];
     arguments.extend(colour.then(|| super::COLOUR.to_owned()));
     arguments.extend(words);
-    if call.precompiled.is_some() {
-        // The headers have other times in the sandbox. `headers` has validated them here.
-        arguments.extend(["-Xclang", "-fno-validate-pch"].map(str::to_owned));
-    }
     if let Some(specs) = specs {
         context.generated_input(NATIVE_SPECS, specs.as_bytes())?;
         arguments.push(format!("-specs={NATIVE_SPECS}"));
@@ -378,7 +373,12 @@ impl CompilerKind {
             return Err(LocalReason::Unclear("link-time optimisation with extra outputs").into());
         }
         // The default name of the output depends on the version.
-        if self == Self::Clang && call.precompiles && !(call.omits_times && call.output.is_some()) {
+        let makes_times = call.precompiles && !(call.omits_times && call.output.is_some());
+        // Files have other times in a sandbox, and without validation clang loses `#pragma once`, `#undef` and `__COUNTER__`.
+        // If the header has times despite the option, the step fails, and the real tool runs.
+        let uses_times =
+            call.precompiled.is_some() && !call.omits_times && !call.sources.is_empty();
+        if self == Self::Clang && (makes_times || uses_times) {
             return Err(LocalReason::TimesInHeader.into());
         }
         if self == Self::Clang && call.has_fortran_source() {

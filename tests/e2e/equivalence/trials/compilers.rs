@@ -46,6 +46,18 @@ fn files(recipe: &str) -> Trial {
 
 const MAIN: &str = "int main(void) { return 0; }\n";
 
+/// Makes a precompiled header, and an object that depends on the state of its preprocessor.
+fn state_in_header(options: &str) -> Trial {
+    let header = "#include \"once.h\"\n#undef GIVEN\nenum { FIRST = __COUNTER__ };\n";
+    let source = "#undef INNER\n#include \"once.h\"\nint counter = __COUNTER__;\n\
+                  #ifdef INNER\nint inner;\n#endif\n#ifdef GIVEN\nint given;\n#endif\n";
+    let recipe = format!(
+        "c='clang -DGIVEN {options}'; $$c -x c-header all.h -o h.pch; $$c -include-pch h.pch -c s.c -o out"
+    );
+    let trial = Trial::recipe(&recipe).file("once.h", "#pragma once\n#define INNER\n");
+    trial.file("all.h", header).file("s.c", source).stamped(&["h.pch"]).needs("clang")
+}
+
 fn clang(recipe: &str) -> Trial {
     Trial::recipe(recipe)
         .file("m.c", "#include \"h.h\"\nint v = V;\nint main(void) { return 0; }\n")
@@ -254,7 +266,9 @@ m.o: m.c
     clang_pch: clang("touch -d 2010-01-01 i/h.h; clang -x c-header i/h.h -o h.pch; clang -include-pch h.pch -c ok.c -o out; \
         clang -O2 -include-pch h.pch -c ok.c -o other.o; touch -d 2020-02-02 i/h.h; clang -include-pch h.pch -MD -c ok.c; \
         clang -Ii i/h.h -o i/h.h.pch; clang -Wall -include i/h.h -c warned.c; rm i/h.h.pch")
-        .stamped(&["h.pch"]).except(&[Watched]);
+        .stamped(&["h.pch"]).except(&[Watched, NoThunks]);
+    clang_pch_state: state_in_header("").except(&[Watched, NoThunks]);
+    clang_pch_state_without_times: state_in_header("-Xclang -fno-pch-timestamp");
     clang_unknown_option: clang("clang -Wfoo -c ok.c; clang --no-such -c ok.c; echo $$? > out")
         .except(&[WatchedWithoutReuse]);
     header_on_standard_input: Trial::recipe("echo 'int k;' | gcc -c ok.c -include /dev/stdin; nm ok.o > out")

@@ -36,8 +36,8 @@ trials! {
         .needs("clang").needs("ld.lld");
     link_of_qmake: script("clang -c main.c; clang++ -ccc-gcc-name g++ -Wl,-O1 main.o -o p").needs("clang");
     header_without_times: script(
-        "echo '#include <stdio.h>' > h.h; touch h.c; c='clang -Xclang -include -Xclang h.h'
-         $c -Xclang -fno-pch-timestamp -fpch-instantiate-templates -Xclang -emit-pch -x c-header -MD -c h.c -o h.pch
+        "echo '#include <stdio.h>' > h.h; touch h.c; c='clang -Xclang -fno-pch-timestamp -Xclang -include -Xclang h.h'
+         $c -fpch-instantiate-templates -Xclang -emit-pch -x c-header -MD -c h.c -o h.pch
          $c -Xclang -include-pch -Xclang h.pch -c hello.c").needs("clang");
     unknown_compiler: script("tcc -c ok.c; cp ok.c copy.o; wc -c ok.c > size.o").needs("tcc")
         .except(&[NoThunks, Local("unknown compiler tcc")]);
