@@ -247,6 +247,14 @@ impl LeasingLoop {
 
     pub(super) fn on_looked_up(&mut self, client: ClientId, name: ThunkName, found: Found) {
         self.lookups.finished();
+        // A late look-up finds what this very run has made. Its receipt follows, and the step has not been reused.
+        let is_own = |maker| self.requester.runs.has_started_on(client, name, maker);
+        if let Found::Adopted(reduction) = &found
+            && sign::peer_of(&reduction.executor).is_some_and(is_own)
+        {
+            self.release(client, name, 0, None);
+            return self.start_next();
+        }
         if !matches!(found, Found::Nothing) {
             self.lookups.patience.get_mut(&client).into_iter().for_each(Patience::hit);
         }

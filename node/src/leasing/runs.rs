@@ -54,6 +54,8 @@ struct DriverRun {
     name: ThunkName,
     /// Machine of the attempt whose start the driver has received, but not yet its end.
     started_at: Option<Option<PeerId>>,
+    /// Members on which any attempt has started.
+    workers: BTreeSet<PeerId>,
 }
 
 impl Runs {
@@ -61,7 +63,10 @@ impl Runs {
     pub(super) fn add(&mut self, client: ClientId, run: RunId, name: ThunkName) -> RunId {
         let id = RunId(self.next);
         self.next += 1;
-        self.runs.insert(id, DriverRun { client, run, name, started_at: None });
+        self.runs.insert(
+            id,
+            DriverRun { client, run, name, started_at: None, workers: BTreeSet::new() },
+        );
         self.by_client.insert((client, run), id);
         self.by_name.entry(name).or_default().insert(id);
         id
@@ -96,12 +101,19 @@ impl Runs {
     /// thunk.
     pub(super) fn record_start(&mut self, name: ThunkName, at: Option<PeerId>) {
         for id in self.by_name.get(&name).into_iter().flatten() {
-            if let Some(driver_run) = self.runs.get_mut(id)
-                && driver_run.started_at.replace(at).is_none()
-            {
+            let Some(driver_run) = self.runs.get_mut(id) else { continue };
+            driver_run.workers.extend(at);
+            if driver_run.started_at.replace(at).is_none() {
                 self.events.push((driver_run.client, LeasingEvent::Started(name, at)));
             }
         }
+    }
+
+    /// Returns true if a driver's run of a thunk has had an attempt on this member.
+    pub(super) fn has_started_on(&self, client: ClientId, name: ThunkName, worker: PeerId) -> bool {
+        let ids = self.by_name.get(&name).into_iter().flatten();
+        ids.filter_map(|id| self.runs.get(id))
+            .any(|it| it.client == client && it.workers.contains(&worker))
     }
 
     /// Queues the start of the current attempt for the drivers that came later. They would otherwise take the thunk back.

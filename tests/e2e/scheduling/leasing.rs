@@ -99,7 +99,7 @@ fn four_workers_run_all_thunks_of_a_requester_without_slots() {
     let (said, report) = end(&project, child);
     project.snapshot().differences(&expected, &[]).assert_none(&said.stderr);
     let executed = number(&report, "executed");
-    assert!(executed > 30, "{report}");
+    assert!(executed > 30 && executed == number(&report, "thunks"), "{report}");
     let (runs, peers) = elsewhere(&report);
     assert_eq!((runs, number(&report, "local_count")), (executed, 0), "{report}");
     assert!(peers >= 2, "{report}");
