@@ -183,3 +183,20 @@ fn a_precompiled_header_with_times_works_for_a_compile_that_denies_them() {
     expected.differences(&project.snapshot(), &[]).assert_none("the object");
     assert_eq!(report["local_count"], 1, "{report}");
 }
+
+#[test]
+fn a_compile_waits_for_a_precompiled_header_without_times() {
+    let makefile = "C = clang++ -Xclang -fno-pch-timestamp\na.o: h.pch\n\t$C -include-pch h.pch -c a.cc\n\
+                    h.pch: all.h\n\t$C -x c++-header all.h -o h.pch\n";
+    let files = [
+        ("Makefile", makefile),
+        ("all.h", "#include <map>\n"),
+        ("a.cc", "std::map<int, int> m;\n"),
+    ];
+    let (project, mesh) = (Project::made(files), MeshHome::new());
+    for edit in ["true", "echo 'int added;' >> all.h"] {
+        project.edit(edit);
+        let report = project.build(With::Lazy(&mesh), "make").ok().report.unwrap();
+        assert_eq!((report.executed, report.local.len()), (2, 0), "{}", report.reasons());
+    }
+}

@@ -90,7 +90,9 @@ pub(super) fn add(
             }
         };
         if let Some(header) = call.precompiled.as_ref().filter(|_| preprocessed) {
-            context.input(header)?;
+            let (header, _) = context.input(header)?;
+            // The compiler lists the files in it, so it cannot stay a placeholder.
+            context.view.read_parts(&header.real)?;
             context.depend_on_path(PathUse::Bound(PathBinding::PrecompiledHeader));
         }
         let is_file = ![option_test::NOTHING, STANDARD_INPUT].contains(&source.path.as_str());
