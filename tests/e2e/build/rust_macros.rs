@@ -120,7 +120,7 @@ fn a_macro_that_looks_around_finds_what_it_finds_in_a_plain_build() {
         assert!(local.keys().eq(&names), "{local:?}");
         assert!(local.values().all(|reason| reason.contains("a macro uses")), "{local:?}");
     };
-    check(&project, ["1", "", "1", "1000000000", "0"]);
+    check(&project, ["1", "", "1", "1100000000", "0"]);
     project.set("SHOP_MODE", "day");
     project.edit(
         "echo set > ../app.conf; echo xyz | tee assets/a > assets/b; touch -d @7 src/bin/time.rs",
