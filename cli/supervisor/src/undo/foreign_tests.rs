@@ -316,6 +316,26 @@ fn an_unfinished_write_of_a_killed_build_is_never_discarded() {
     }
 }
 
+#[test]
+fn a_directory_that_stays_is_reported_beside_an_unfinished_write_in_it() {
+    with_file(|mut build, _| {
+        build.act(&Action::Step(4, "unfinished".into()));
+        build.act(&Action::MakeDirectory);
+        let (own, typed) = (build.root.join("e/own"), build.root.join("e/typed"));
+        announce_write(&build, &own);
+        let mut file = File::create(&own).unwrap();
+        file.write_all(b"x").unwrap();
+        append(&typed, "u").unwrap();
+        let journals = build.root.with_file_name("builds");
+        kill(build, Some(&BTreeSet::new()));
+        let messages = take_unreported(&journals);
+        let [write, directory] = &messages[..] else { panic!("{messages:?}") };
+        assert!(write.starts_with("undid an unfinished write") && !own.exists(), "{write}");
+        assert!(directory.ends_with("/e: another program put files into it"), "{directory}");
+        assert_eq!(read(typed), "u");
+    });
+}
+
 /// The journals of mesh 0.1.0 have the same records, but no notes.
 #[test]
 fn without_notes_only_placeholders_are_replaced() {

@@ -238,7 +238,8 @@ impl<'a> Restoration<'a> {
     fn report(&mut self, path: &Path) {
         let Some((mut cause, version)) = self.unrestored.remove(path) else { return };
         let is_told = |it: &Conflict| match cause {
-            Cause::NotEmpty => it.path.starts_with(path),
+            // Only an entry that stays explains why its directory does.
+            Cause::NotEmpty => it.path.starts_with(path) && it.path.symlink_metadata().is_ok(),
             _ => it.path == path,
         };
         if version.is_none() && self.conflicts.iter().any(is_told) {
