@@ -80,6 +80,7 @@ impl Executions {
     pub(crate) async fn stop(&self) {
         self.0.is_stopped.send_replace(true);
         self.0.is_stopped.closed().await;
+        self.0.actions.stop().await;
     }
 
     async fn read(&self, name: Digest, description: &Arc<Description>) -> Result<Action, Status> {

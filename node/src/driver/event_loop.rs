@@ -119,7 +119,7 @@ impl DriverLoop {
         if self.executors.leave_node() {
             self.events.emit(&Event::Alone);
         } else {
-            self.apply(Input::Cancel("this node has left the mesh".into()));
+            self.apply(Input::Cancel("the node of this machine has ended".into()));
         }
         // Nothing may start before the thunks that read kept outputs wait for these again.
         self.apply(Input::Slots(0));

@@ -24,7 +24,7 @@ use mesh_store::Store;
 use mesh_store::privacy::Owners;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
 
 pub use self::service::{Actions, Images};
@@ -44,6 +44,8 @@ struct Runner {
     planner: Result<ActionPlanner, OnlyHere>,
     /// Labels of the actions that have begun to run on this machine. Each lasts as long as its run.
     here: Mutex<Vec<Weak<str>>>,
+    /// True once all work has to end. Each thread that needs the timers of the runtime has a receiver until it has.
+    is_stopped: watch::Sender<bool>,
 }
 
 impl Runner {
@@ -107,11 +109,14 @@ impl Work for Submitted {
             while let Some(place) = turn.place().await {
                 let (work, (_waits, given_up)) = (self.clone(), oneshot::channel::<()>());
                 // An attempt blocks at times, so it has a thread while it has a place.
+                let counted = self.runner.is_stopped.subscribe();
                 let thread = spawn_blocking(move || {
+                    let _counted = counted;
                     let run = Handle::current().block_on(async {
                         tokio::select! {
-                            run = work.attempt(place, &turn) => run,
+                            biased;
                             _ = given_up => Ok(None),
+                            run = work.attempt(place, &turn) => run,
                         }
                     });
                     (turn, run)

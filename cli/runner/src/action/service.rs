@@ -14,6 +14,7 @@ use mesh_recorder::team::ActionCache;
 use mesh_recorder::{Action, ActionImage, ActionPlanner, BuildError, RemotePlanner};
 use mesh_sandbox::BestEngine;
 use mesh_store::Store;
+use tokio::sync::watch;
 use tokio::task::{block_in_place, spawn_blocking};
 
 use super::{ActionRun, Runner, Submitted};
@@ -61,6 +62,7 @@ impl Actions {
             engine,
             planner,
             here: Default::default(),
+            is_stopped: Default::default(),
         });
         Self { runner, images, current: Default::default() }
     }
@@ -92,6 +94,13 @@ impl Actions {
         stretch.session.submit(Submitted { action: Arc::new(action), runner, cache }).await
     }
 
+    /// Waits until the actions whose futures were dropped have ended. A runtime that shuts down earlier would fail their
+    /// threads, which it cannot cancel.
+    pub async fn stop(&self) {
+        self.runner.is_stopped.send_replace(true);
+        self.runner.is_stopped.closed().await;
+    }
+
     async fn stretch(&self) -> Arc<Stretch> {
         let mut current = self.current.lock().await;
         if let Some(stretch) = current.upgrade().filter(|it| !it.is_over.load(Ordering::Relaxed)) {
@@ -111,16 +120,28 @@ impl Actions {
         let (is_used, is_over) = Default::default();
         let stretch = Arc::new(Stretch { session, cache: Arc::new(cache), is_used, is_over });
         *current = Arc::downgrade(&stretch);
-        tokio::spawn(keep(Arc::clone(&stretch), options.clone()));
+        tokio::spawn(keep(
+            Arc::clone(&stretch),
+            options.clone(),
+            self.runner.is_stopped.subscribe(),
+        ));
         stretch
     }
 }
 
 /// Lets time pass for the session of a stretch, until that is over and has no work.
-async fn keep(stretch: Arc<Stretch>, options: SessionOptions) {
+async fn keep(
+    stretch: Arc<Stretch>,
+    options: SessionOptions,
+    mut is_stopped: watch::Receiver<bool>,
+) {
     let (session, mut last_use) = (&stretch.session, Instant::now());
     while !stretch.is_over.load(Ordering::Relaxed) || Arc::strong_count(&stretch) > 1 {
-        let _ = tokio::time::timeout(UPDATE_INTERVAL, session.changed()).await;
+        tokio::select! {
+            biased;
+            _ = is_stopped.wait_for(|it| *it) => return,
+            _ = tokio::time::timeout(UPDATE_INTERVAL, session.changed()) => {}
+        }
         if stretch.is_used.swap(false, Ordering::Relaxed) || Arc::strong_count(&stretch) > 1 {
             last_use = Instant::now();
         }

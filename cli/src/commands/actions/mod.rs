@@ -106,7 +106,9 @@ impl Server {
 
     /// Ends all actions.
     fn finish(self, store: &Store, code: u8) -> Result<(), CliError> {
-        self.runtime.block_on(self.executor.stop());
+        let stopped = async { tokio::time::timeout(CLEANING, self.executor.stop()).await };
+        // An action that hangs in the file system must not keep this process.
+        let _ = self.runtime.block_on(stopped);
         self.runtime.shutdown_timeout(CLEANING);
         sum_up(&self.account, store, code)
     }
