@@ -126,3 +126,63 @@ fn short_tests_stay_in_their_sandboxes_and_a_failed_one_has_its_log_and_its_own_
     }
     assert!(!said.contains("had to run here"), "{said}");
 }
+
+/// Makes a workspace whose rules copy files. `copies NAME INPUT…` builds two such rules for each input.
+const COPIES: &str = r#"mkdir own; cd own; touch WORKSPACE
+    cat > expand.bzl <<'END'
+def _expand(ctx):
+    ctx.actions.expand_template(template = ctx.file.src, output = ctx.outputs.out)
+expand = rule(_expand, attrs = {"src": attr.label(allow_single_file = True), "out": attr.output()})
+END
+    repository() { mkdir ~/$1; touch ~/$1/WORKSPACE; echo 'exports_files(glob(["**"]))' > ~/$1/BUILD
+        echo "local_repository(name = '$1', path = '$HOME/$1')" >> WORKSPACE; }
+    write() { mkdir -p "$(dirname "$1")"; echo "$2 $(sha256sum <<< "$1")" > "$1"; chmod "${3:-644}" "$1"; }
+    copies() {
+        echo 'load(":expand.bzl", "expand")' > BUILD
+        for n in $(seq 2 $#); do
+            echo "expand(name = 'e$n', src = '${!n}', out = 'made$n')
+genrule(name = 'g$n', srcs = ['${!n}'], outs = ['direct$n'], cmd = 'rev $< > \$@')
+genrule(name = 'h$n', srcs = ['made$n'], outs = ['indirect$n'], cmd = 'rev $< > \$@')" >> BUILD
+        done
+        WHERE=--remote-only meshed $1 build //:all
+    }
+"#;
+
+#[test]
+fn private_files_stay_here_also_behind_links_and_in_other_repositories() {
+    let (Some(project), Some(members)) = (Project::new("double-conversion"), team()) else {
+        return;
+    };
+    let lines = format!(
+        r#"{COPIES}repository other; mkdir ~/new
+        echo "new_local_repository(name = 'new', path = '$HOME/new', build_file = '@other//:BUILD')" >> WORKSPACE
+        for place in . ~/other ~/new ~/linked; do
+            write $place/free free; write $place/sub/own canary 600; write $place/closed/file canary; chmod 700 $place/closed
+        done
+        write ~/single canary 600; write ~/closed/file canary; chmod 700 ~/closed
+        ln -s ~/single ~/linked .; ln -s ~/closed/file behind
+        copies free free linked/free @other//:free @new//:free
+        copies private single behind {{,linked/,@other//:,@new//:}}{{sub/own,closed/file}}
+        repository restricted; write ~/restricted/file canary; printf '[send]\nlocal = true\n' > ~/restricted/.mesh.toml
+        copies restricted @restricted//:file"#
+    );
+    let said = project.run(members.home(0), "first", &lines);
+    let counts = ["free", "private", "restricted"].map(|it| project.counts(it));
+    assert_eq!(counts, [[8, 0, 8], [20, 0, 0], [2, 0, 0]], "{said}");
+    let mut search = Command::new("grep");
+    let found = search.args(["-rlE", "canary|yranac"]).arg(members.home(WORKER).home()).output();
+    assert_eq!(String::from_utf8_lossy(&found.unwrap().stdout), "");
+}
+
+#[test]
+fn a_failed_build_ends_its_other_actions_in_silence() {
+    let (Some(project), Some(members)) = (Project::new("double-conversion"), team()) else {
+        return;
+    };
+    let lines = r#"mkdir own; cd own
+        echo '[genrule(name = n, outs = [n + ".out"], cmd = c) for n, c in [("a", "sleep 1; false"), ("b", "sleep 1000")]]' > BUILD
+        WHERE=--remote-only meshed failed build :all || echo "status $?""#;
+    let said = project.run(members.home(0), "first", lines);
+    assert!(said.contains("status 1"), "{said}");
+    assert!(!said.contains("Tokio") && !said.contains("has ended"), "{said}");
+}

@@ -93,6 +93,15 @@ fn a_private_file_stays_here_unless_it_is_shared() {
 }
 
 #[test]
+fn a_private_file_in_a_closed_directory_is_not_released_by_a_script_that_mentions_it() {
+    let (members, place) = (TestMesh::on_loopback(2), tempfile::tempdir().unwrap());
+    shell(place.path(), "mkdir -m 700 closed; echo hidden > closed/file");
+    let mut command = elsewhere(members.home(0), place.path(), &[], "wc -c < closed/file");
+    let done = finished(command.output().unwrap());
+    assert!(done.stdout == "7\n" && done.stderr.contains("which mesh does not send"), "{done:?}");
+}
+
+#[test]
 fn commands_that_append_to_one_file_lose_no_line() {
     let (members, place) = (TestMesh::on_loopback(2), tempfile::tempdir().unwrap());
     let mut command = members.home(0).command(["xargs", "--remote-only", "echo {} >> log", ":::"]);

@@ -34,8 +34,9 @@ use crate::model::uncacheable::Uncacheable;
 use crate::observe::options::{ItemStreams, RecordOptions, Role};
 use crate::os::child::code_of;
 use crate::replay::key::Keys;
+use crate::trust::client::Client;
 use crate::trust::sharing::Sharing;
-use crate::trust::traces::Traces;
+use crate::trust::sources::Sources;
 
 /// Maximum number of kinds of actions whose files are remembered.
 const KINDS_MAX: usize = 256;
@@ -54,11 +55,16 @@ pub struct ActionPlanner {
     /// The directory from which the client has taken the inputs.
     workspace: PathBuf,
     kinds: Mutex<HashMap<String, Kind>>,
-    /// The private files of the workspace, as the last invocation has found them.
-    traces: Mutex<Option<(String, FoundTraces)>>,
+    survey: Mutex<Option<Survey>>,
 }
 
-type FoundTraces = Result<Arc<Traces>, OnlyHere>;
+/// The places of the inputs, as an invocation has found them.
+#[derive(Debug)]
+struct Survey {
+    invocation: String,
+    client: Client,
+    sources: Result<Arc<Sources>, OnlyHere>,
+}
 
 /// The files that the actions of one kind have used.
 #[derive(Clone, Debug)]
@@ -74,16 +80,16 @@ struct Kind {
 impl ActionPlanner {
     /// Creates a planner. `planner` has the rules of the project in `workspace`.
     pub fn new(store: Store, planner: RemotePlanner, workspace: PathBuf) -> Self {
-        Self { store, planner, workspace, kinds: Mutex::default(), traces: Mutex::default() }
+        Self { store, planner, workspace, kinds: Mutex::default(), survey: Mutex::default() }
     }
 
     /// Plans an action, and stores its thunk.
     pub fn plan(&self, action: &Action) -> Result<RemoteCommand, OnlyHere> {
         let Kind { planner, system, inputs } = self.kind_of(action);
-        let (mut command, sharing) = self.command_of(action)?;
+        let (mut command, sharing, sources) = self.command_of(action)?;
         command.directory = Path::new(ACTION_ROOT).join(&action.directory).components().collect();
         let mut trees =
-            Trees::of(&self.store, action, sharing.clone()).map_err(OnlyHere::of_error)?;
+            Trees::of(&self.store, action, sharing.clone(), sources).map_err(OnlyHere::of_error)?;
         let mut view = View::default();
         trees.describe(&command.directory, Use::Exists, &mut view)?;
         predict(&mut trees, &command, &inputs, &mut view);
@@ -117,7 +123,10 @@ impl ActionPlanner {
     }
 
     /// Returns an action as a command in the workspace, with the rules for its files, unless its variables stay here.
-    fn command_of(&self, action: &Action) -> Result<(RecordedCommand, Sharing), OnlyHere> {
+    fn command_of(
+        &self,
+        action: &Action,
+    ) -> Result<(RecordedCommand, Sharing, Arc<Sources>), OnlyHere> {
         let of_image = action.image.iter().flat_map(|it| &it.environment);
         let variables =
             of_image.chain(&action.environment).map(|(name, it)| (name.into(), it.into()));
@@ -128,42 +137,47 @@ impl ActionPlanner {
             listed: words.clone(),
             ..RecordedCommand::new(words, self.workspace.clone())
         };
-        let mut sharing = self.planner.sharing().for_command(&command, true);
-        let traces = self.traces_for(action)?;
+        let sharing = self.planner.sharing().for_command(&command, true);
+        let sources = self.sources_for(action)?;
         let texts = action.words.iter().chain(action.environment.values());
-        traces.check_text(&Vec::from_iter(texts.map(String::as_str)).join("\n"))?;
-        sharing.traces = Some(traces);
+        sources.traces.check_text(&Vec::from_iter(texts.map(String::as_str)).join("\n"))?;
         let variables = sharing.rule.outgoing(&command.environment, &command.words);
         match variables.map_err(OnlyHere::Withheld)? == command.environment {
-            true => Ok((command, sharing)),
+            true => Ok((command, sharing, sources)),
             false => {
                 Err(OnlyHere::Other("one of its variables is a secret of the session".to_owned()))
             }
         }
     }
 
-    /// Reads the private files once for each invocation, because users change them between builds.
-    fn traces_for(&self, action: &Action) -> FoundTraces {
-        let mut last = self.traces.lock();
-        last.take_if(|(invocation, _)| invocation.is_empty() || *invocation != action.invocation);
-        let read = || {
-            let sharing = self.planner.sharing();
-            let is_released = |place: &Path| sharing.check_content(place).is_ok();
-            Traces::of(&self.store, (&self.workspace, &sharing.rule), is_released).map(Arc::new)
+    /// Reads the private files once for each invocation, because users change them between builds, and again for each
+    /// new repository.
+    fn sources_for(&self, action: &Action) -> Result<Arc<Sources>, OnlyHere> {
+        let mut last = self.survey.lock();
+        last.take_if(|it| it.invocation.is_empty() || it.invocation != action.invocation);
+        let client = match &*last {
+            Some(survey) => survey.client.refreshed(),
+            None => Client::find(&self.workspace).refreshed(),
         };
-        last.get_or_insert_with(|| (action.invocation.clone(), read())).1.clone()
+        last.take_if(|it| it.client != client);
+        let survey = || {
+            let sources =
+                Sources::of(&self.store, &self.workspace, client.clone(), self.planner.sharing());
+            Survey { invocation: action.invocation.clone(), client, sources: sources.map(Arc::new) }
+        };
+        last.get_or_insert_with(survey).sources.clone()
     }
 
     /// Returns true if other members may get all variables and inputs of an action.
     pub fn is_free(&self, action: &Action) -> bool {
         let mut all = ActionEnd::new(0, [action.digest; 2], Usage::default());
         let is_read = all.add(&self.store, "", &TreeEntry::Directory(action.inputs)).is_ok();
-        let Some((_, sharing)) = self.command_of(action).ok().filter(|_| is_read) else {
+        let Some((_, sharing, sources)) = self.command_of(action).ok().filter(|_| is_read) else {
             return false;
         };
         all.outputs.iter().all(|(path, entry)| match entry {
             ActionOutput::File(content, _) => {
-                sharing.check_copy(path.as_ref(), Some(*content)).is_ok()
+                sources.check(&sharing, path.as_ref(), Some(*content)).is_ok()
             }
             _ => true,
         })

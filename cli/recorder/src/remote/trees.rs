@@ -19,12 +19,14 @@ use crate::model::observation::Status;
 use crate::model::only_here::OnlyHere;
 use crate::model::system::{self, Effect};
 use crate::trust::sharing::Sharing;
+use crate::trust::sources::Sources;
 
 /// The trees of one action.
 #[derive(Debug)]
 pub(super) struct Trees {
     store: Store,
     sharing: Sharing,
+    sources: Arc<Sources>,
     /// Tree for `/`. Without an image, it has only the inputs.
     root: ValueName,
     pub(super) has_image: bool,
@@ -33,14 +35,19 @@ pub(super) struct Trees {
 }
 
 impl Trees {
-    pub(super) fn of(store: &Store, action: &Action, sharing: Sharing) -> Result<Self, BuildError> {
+    pub(super) fn of(
+        store: &Store,
+        action: &Action,
+        sharing: Sharing,
+        sources: Arc<Sources>,
+    ) -> Result<Self, BuildError> {
         let image =
             action.image.as_ref().map(|it| with_directories(store, Some(it.root), vec!["tmp"]));
         let image = image.transpose()?.map(|it| store.read_tree(it)).transpose()?;
         let inputs = (ACTION_ROOT[1..].to_owned(), TreeEntry::Directory(action.first_tree(store)?));
         let root = with_entries(store, image.as_ref(), [inputs].into())?;
         let (store, has_image) = (store.clone(), image.is_some());
-        Ok(Self { store, sharing, root, has_image, directories: HashMap::new() })
+        Ok(Self { store, sharing, sources, root, has_image, directories: HashMap::new() })
     }
 
     /// Returns true if the trees say what is at a path, and not this machine.
@@ -131,7 +138,7 @@ impl Trees {
     fn check(&self, place: &Path, content: Option<Digest>) -> Result<(), OnlyHere> {
         place
             .strip_prefix(ACTION_ROOT)
-            .map_or(Ok(()), |path| self.sharing.check_copy(path, content))
+            .map_or(Ok(()), |path| self.sources.check(&self.sharing, path, content))
     }
 
     fn add_entry(&mut self, place: &Path, view: &mut View) -> Result<Option<TreeEntry>, OnlyHere> {

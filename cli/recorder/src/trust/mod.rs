@@ -1,7 +1,9 @@
 //! The files of this machine that other members may read and change.
 
 pub(crate) mod changes;
+pub(crate) mod client;
 mod permissions;
 pub mod private_files;
 pub(crate) mod sharing;
-pub(crate) mod traces;
+pub(crate) mod sources;
+mod traces;

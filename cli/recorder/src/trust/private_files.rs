@@ -30,6 +30,15 @@ pub(crate) fn has_credentials(place: &Path) -> bool {
 /// Returns the private files and directories below a directory, by paths that begin with it. Follows no links below it,
 /// and does not look into private directories.
 pub fn below(directory: &Path, rule: &Rule) -> io::Result<Vec<PathBuf>> {
+    with_links(directory, rule, &mut Vec::new())
+}
+
+/// Returns the same, and adds the links that it has not followed to a list.
+pub(super) fn with_links(
+    directory: &Path,
+    rule: &Rule,
+    links: &mut Vec<PathBuf>,
+) -> io::Result<Vec<PathBuf>> {
     let real = directory.canonicalize()?;
     let (mut found, mut left) = (Vec::new(), vec![PathBuf::new()]);
     while let Some(inner) = left.pop() {
@@ -41,6 +50,7 @@ pub fn below(directory: &Path, rule: &Rule) -> io::Result<Vec<PathBuf>> {
                 metadata => metadata?,
             };
             if metadata.is_symlink() {
+                links.push(place);
                 continue;
             }
             let is_closed = is_closed_on_purpose(&place, metadata.mode(), rule);

@@ -15,11 +15,9 @@ use parking_lot::Mutex;
 
 use super::permissions::is_closed_on_purpose;
 use super::private_files::{has_credentials, has_secret_name};
-use super::traces::Traces;
 use crate::model::command::RecordedCommand;
 use crate::model::only_here::OnlyHere;
 use crate::model::system;
-use crate::model::text::printable;
 use crate::os::project::root_of;
 use crate::programs::table::CONDA_RECORDS;
 
@@ -71,8 +69,6 @@ pub(crate) struct Sharing {
     inquiry: Arc<Mutex<Inquiry>>,
     /// Owners of the directory of the command, and of the paths in its words.
     owners: Owners,
-    /// The private files of the directory, if a client has made the inputs.
-    pub(crate) traces: Option<Arc<Traces>>,
 }
 
 /// Returns the user's home directory. getpwuid(3) would load modules of NSS, which crash a static program.
@@ -116,7 +112,6 @@ impl Sharing {
             privacy: store.privacy().clone(),
             inquiry: Arc::new(store.privacy().inquiry().into()),
             owners: Owners::default(),
-            traces: None,
         };
         rules.project = [root_of(directory), directory.to_owned()]
             .into_iter()
@@ -172,6 +167,18 @@ impl Sharing {
         inquiry.check(&owners, false).map_err(OnlyHere::of_error)
     }
 
+    /// Checks the same for everything at or below a path.
+    pub(super) fn check_owners_below(&self, path: &Path) -> Result<(), OnlyHere> {
+        let mut inquiry = self.inquiry.lock();
+        let owners = inquiry.of_all_at(path);
+        inquiry.check(&owners, false).map_err(OnlyHere::of_error)
+    }
+
+    /// Returns true unless an object was made from something that stays here.
+    pub(super) fn is_free_object(&self, name: Digest) -> bool {
+        self.inquiry.lock().check(&self.privacy.of_object(name), false).is_ok()
+    }
+
     fn add_mention(&mut self, path: &Path) {
         let absent = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
         let Some(place) = path.canonicalize().ok().or_else(absent) else { return };
@@ -222,7 +229,7 @@ impl Sharing {
     }
 
     /// Returns false for directories that contain all kinds of files: the home, temporary ones, and those around them.
-    fn is_particular(&self, place: &Path) -> bool {
+    pub(super) fn is_particular(&self, place: &Path) -> bool {
         let general = ["/tmp", "/var/tmp", "/home"].map(Path::new);
         !general.into_iter().chain(self.home.as_deref()).any(|it| it.starts_with(place))
     }
@@ -239,10 +246,7 @@ impl Sharing {
     /// Checks that the bytes of a file, or the names in a directory, may be sent.
     pub(crate) fn check_content(&self, place: &Path) -> Result<(), OnlyHere> {
         self.check_owners(place)?;
-        let is_private = |at: &Path| {
-            at.symlink_metadata().is_ok_and(|it| is_closed_on_purpose(at, it.mode(), &self.rule))
-                || has_secret_name(at)
-        };
+        let is_private = |at: &Path| self.is_closed(at) || has_secret_name(at);
         let is_open = |root: &PathBuf| {
             let mut inside = place.ancestors().take_while(|at| at != root);
             place.starts_with(root) && !inside.any(is_private)
@@ -251,7 +255,10 @@ impl Sharing {
         let is_open_itself = |root: &PathBuf| {
             is_open(root) && (place != root || !is_private(root)) && !has_secret_name(root)
         };
-        let mut roots = self.software.iter().chain(&self.readable).chain(&self.mentioned);
+        // A mention opens no private directory of the project.
+        let is_outside = self.project.as_ref().is_none_or(|it| !place.starts_with(it));
+        let mentioned = self.mentioned.iter().filter(|_| is_outside);
+        let mut roots = self.software.iter().chain(&self.readable).chain(mentioned);
         let is_named = place == self.directory || self.named.iter().any(|it| it == place);
         let is_released = self.shared.iter().any(is_open) || roots.any(is_open_itself);
         if is_named || is_released && !has_credentials(place) {
@@ -260,29 +267,25 @@ impl Sharing {
         Err(OnlyHere::PrivateFile(place.into()))
     }
 
-    /// Checks the same for a copy that a client has made of a file, or of a directory if there is no content. `path` is
-    /// relative to the directory of the command, which may have the original.
-    pub(crate) fn check_copy(&self, path: &Path, content: Option<Digest>) -> Result<(), OnlyHere> {
-        let original = self.directory.join(path);
-        let place = original.canonicalize().ok();
-        let Some(content) = content else {
-            return place.map_or(Ok(()), |_| self.check_owners(&original));
+    /// Checks the same for a declared input of an action, which need not be in the project. The permissions of the
+    /// directories above `root` do not count.
+    pub(super) fn check_declared(&self, place: &Path, root: Option<&Path>) -> Result<(), OnlyHere> {
+        let Err(refusal) = self.check_content(place) else { return Ok(()) };
+        let is_private = |at: &Path| {
+            has_secret_name(at) || root.is_none_or(|it| at.starts_with(it)) && self.is_closed(at)
         };
-        let owners = self.privacy.of_object(content);
-        if self.inquiry.lock().check(&owners, false).is_err() {
-            let path = printable(&path.to_string_lossy());
-            return Err(OnlyHere::Other(format!(
-                "{path} may have been made from something private"
-            )));
+        let mut way = place
+            .ancestors()
+            .take_while(|at| self.is_particular(at) && !self.directory.starts_with(at));
+        if way.any(is_private) || has_credentials(place) {
+            Err(refusal)
+        } else {
+            self.check_owners(place)
         }
-        let check_made = || self.traces.iter().try_for_each(|it| it.check_object(content));
-        match place {
-            _ if has_secret_name(&original) => Err(OnlyHere::PrivateFile(original)),
-            Some(place) if place.starts_with(&self.directory) => self.check_content(&place),
-            // The client has links to its own products, which are in the home of the user.
-            Some(_) => self.check_owners(&original).and_then(|()| check_made()),
-            None => check_made(),
-        }
+    }
+
+    fn is_closed(&self, place: &Path) -> bool {
+        place.symlink_metadata().is_ok_and(|it| is_closed_on_purpose(place, it.mode(), &self.rule))
     }
 
     /// Checks that the size, owner and times of a file may be sent.

@@ -13,7 +13,6 @@ use mesh_store::Store;
 use mesh_store::privacy::VERSION_CONTROL;
 use parking_lot::Mutex;
 
-use super::private_files;
 use crate::model::only_here::OnlyHere;
 
 /// Size of the beginning of a private file by which it is recognised.
@@ -34,7 +33,7 @@ const PIECE_BYTES: u64 = 1 << 20;
 /// Characters around the names and values in a line of JSON, YAML, `.netrc` or the like.
 const SEPARATORS: &[char] = &[' ', '\t', '"', '\'', ',', ';'];
 
-/// The private files of a workspace at one time.
+/// The private files that a client can reach, at one time.
 #[derive(Debug)]
 pub(crate) struct Traces {
     store: Store,
@@ -47,13 +46,12 @@ pub(crate) struct Traces {
 }
 
 impl Traces {
-    /// Reads the private files below a directory, except those that may be sent.
-    pub(crate) fn of(
+    /// Reads private files, and those in private directories, except those that may be sent.
+    pub(super) fn of(
         store: &Store,
-        (directory, rule): (&Path, &Rule),
+        (mut left, rule): (Vec<PathBuf>, &Rule),
         is_released: impl Fn(&Path) -> bool,
     ) -> Result<Self, OnlyHere> {
-        let mut left = private_files::below(directory, rule).map_err(OnlyHere::of_error)?;
         let (mut files, mut texts, mut total) = (Vec::new(), BTreeMap::new(), 0);
         while let Some(path) = left.pop() {
             // What mesh cannot read, the client cannot read either.
