@@ -134,7 +134,7 @@ def _expand(ctx):
     ctx.actions.expand_template(template = ctx.file.src, output = ctx.outputs.out)
 expand = rule(_expand, attrs = {"src": attr.label(allow_single_file = True), "out": attr.output()})
 END
-    repository() { mkdir ~/$1; touch ~/$1/WORKSPACE; echo 'exports_files(glob(["**"]))' > ~/$1/BUILD
+    repository() { mkdir -p ~/$1; touch ~/$1/WORKSPACE; echo 'exports_files(glob(["**"]))' > ~/$1/BUILD
         echo "local_repository(name = '$1', path = '$HOME/$1')" >> WORKSPACE; }
     write() { mkdir -p "$(dirname "$1")"; echo "$2 $(sha256sum <<< "$1")" > "$1"; chmod "${3:-644}" "$1"; }
     copies() {
@@ -161,14 +161,20 @@ fn private_files_stay_here_also_behind_links_and_in_other_repositories() {
         done
         write ~/single canary 600; write ~/closed/file canary; chmod 700 ~/closed
         ln -s ~/single ~/linked .; ln -s ~/closed/file behind
+        write ~/open canary; ln -s ~/open .env; write ~/keys/file canary; ln -s ~/keys .ssh
+        write ~/far canary; ln -s ~/far ~/.env; ln -s ~/.env through
         copies free free linked/free @other//:free @new//:free
-        copies private single behind {{,linked/,@other//:,@new//:}}{{sub/own,closed/file}}
-        repository restricted; write ~/restricted/file canary; printf '[send]\nlocal = true\n' > ~/restricted/.mesh.toml
-        copies restricted @restricted//:file"#
+        copies private single behind .env .ssh/file through {{,linked/,@other//:,@new//:}}{{sub/own,closed/file}}
+        write ~/restricted/file canary; printf '[send]\nlocal = true\n' > ~/restricted/.mesh.toml
+        write ~/beyond canary; ln -s ~/beyond ~/restricted/link; ln -s ~/restricted/link passing
+        copies passing passing; rm passing
+        repository restricted; copies restricted @restricted//:file"#
     );
     let said = project.run(members.home(0), "first", &lines);
-    let counts = ["free", "private", "restricted"].map(|it| project.counts(it));
-    assert_eq!(counts, [[8, 0, 8], [20, 0, 0], [2, 0, 0]], "{said}");
+    let counts = ["free", "private", "passing", "restricted"].map(|it| project.counts(it));
+    assert_eq!(counts, [[8, 0, 8], [26, 0, 0], [2, 0, 0], [2, 0, 0]], "{said}");
+    let hinted = said.lines().filter(|it| it.contains("bazel clean --expunge"));
+    assert!(hinted.map(|it| it.contains("external/restricted")).eq([true]), "{said}");
     let mut search = Command::new("grep");
     let found = search.args(["-rlE", "canary|yranac"]).arg(members.home(WORKER).home()).output();
     assert_eq!(String::from_utf8_lossy(&found.unwrap().stdout), "");

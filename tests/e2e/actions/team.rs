@@ -130,6 +130,34 @@ fn what_a_client_has_made_from_a_private_file_stays_here() {
 }
 
 #[test]
+fn only_a_source_with_the_same_content_frees_what_looks_private() {
+    let (Some(members), workspace) = (team(), workspace()) else { return };
+    let (outside, root) = (tempfile::tempdir().unwrap(), workspace.path());
+    let example = "APPLICATION=shop\nDATABASE_HOST=localhost\nLOG_LEVEL=debug\nPASSWORD=";
+    let (private, header) = (format!("{example}canary-41\n"), "int f(void);\n");
+    fs::write(root.join(".env"), &private).unwrap();
+    fs::write(root.join("api.h"), header).unwrap();
+    fs::write(outside.path().join("example"), example).unwrap();
+    std::os::unix::fs::symlink(outside.path(), root.join("linked")).unwrap();
+    let client = Client::start(members.home(0), root, &["--remote-only"]);
+    let inputs = files([(".env", &*private), ("api.h", header)]);
+    let pack = Script::new("cp api.h copy; tr a-z A-Z < .env > upper", inputs, &["copy", "upper"]);
+    assert_eq!(worker_of(&client.execute(&pack)), "");
+    for (path, content, fault) in [
+        ("api.h", header, ""),
+        ("linked/example", example, ""),
+        ("api.h", &private.to_uppercase(), "api.h may have been made from something private"),
+        ("api.h", &private, "api.h has text of the private file"),
+    ] {
+        let script = Script::new(&format!("wc {path}"), files([(path, content)]), &[]);
+        let response = client.execute(&script);
+        let worker = if fault.is_empty() { name(WORKER) } else { String::new() };
+        assert_eq!(worker_of(&response), worker, "{path}: {}", response.message);
+        assert!(response.message.contains(fault), "{}", response.message);
+    }
+}
+
+#[test]
 fn each_invocation_knows_the_private_files_at_its_start_or_keeps_its_actions_here() {
     let (Some(members), workspace) = (team(), workspace()) else { return };
     let client = Client::start(members.home(0), workspace.path(), &["--remote-only"]);
@@ -141,6 +169,17 @@ fn each_invocation_knows_the_private_files_at_its_start_or_keeps_its_actions_her
         fs::write(workspace.path().join(".env"), format!("PASSWORD={secret}\n")).unwrap();
         assert_eq!(worker_of(&run(invocation, "free")), name(WORKER));
         assert_eq!(worker_of(&run(invocation, secret)), "");
+    }
+    fs::create_dir(workspace.path().join("inner")).unwrap();
+    let outside = tempfile::tempdir().unwrap();
+    std::os::unix::fs::symlink(outside.path(), workspace.path().join("linked")).unwrap();
+    // A command that mentions a project would have its restrictions anyway.
+    for (number, place) in ["inner", "linked"].into_iter().enumerate() {
+        let settings = workspace.path().join(place).join(".mesh.toml");
+        assert_eq!(worker_of(&run(&format!("open {number}"), "free")), name(WORKER));
+        fs::write(&settings, "[send]\nlocal = true\n").unwrap();
+        assert_eq!(worker_of(&run(&format!("restricted {number}"), "free")), "", "{place}");
+        fs::remove_file(settings).unwrap();
     }
     fs::create_dir(workspace.path().join(".secrets")).unwrap();
     for number in 0..300 {

@@ -54,6 +54,8 @@ pub struct ActionPlanner {
     planner: RemotePlanner,
     /// The directory from which the client has taken the inputs.
     workspace: PathBuf,
+    /// True if no action leaves this machine, whatever the projects in the workspace allow.
+    is_local: bool,
     kinds: Mutex<HashMap<String, Kind>>,
     survey: Mutex<Option<Survey>>,
 }
@@ -79,8 +81,15 @@ struct Kind {
 
 impl ActionPlanner {
     /// Creates a planner. `planner` has the rules of the project in `workspace`.
-    pub fn new(store: Store, planner: RemotePlanner, workspace: PathBuf) -> Self {
-        Self { store, planner, workspace, kinds: Mutex::default(), survey: Mutex::default() }
+    pub fn new(store: Store, planner: RemotePlanner, workspace: PathBuf, is_local: bool) -> Self {
+        Self {
+            store,
+            planner,
+            workspace,
+            is_local,
+            kinds: Mutex::default(),
+            survey: Mutex::default(),
+        }
     }
 
     /// Plans an action, and stores its thunk.
@@ -88,8 +97,7 @@ impl ActionPlanner {
         let Kind { planner, system, inputs } = self.kind_of(action);
         let (mut command, sharing, sources) = self.command_of(action)?;
         command.directory = Path::new(ACTION_ROOT).join(&action.directory).components().collect();
-        let mut trees =
-            Trees::of(&self.store, action, sharing.clone(), sources).map_err(OnlyHere::of_error)?;
+        let mut trees = Trees::of(&self.store, action, sources).map_err(OnlyHere::of_error)?;
         let mut view = View::default();
         trees.describe(&command.directory, Use::Exists, &mut view)?;
         predict(&mut trees, &command, &inputs, &mut view);
@@ -140,7 +148,7 @@ impl ActionPlanner {
         let sharing = self.planner.sharing().for_command(&command, true);
         let sources = self.sources_for(action)?;
         let texts = action.words.iter().chain(action.environment.values());
-        sources.traces.check_text(&Vec::from_iter(texts.map(String::as_str)).join("\n"))?;
+        sources.check_text(&Vec::from_iter(texts.map(String::as_str)).join("\n"))?;
         let variables = sharing.rule.outgoing(&command.environment, &command.words);
         match variables.map_err(OnlyHere::Withheld)? == command.environment {
             true => Ok((command, sharing, sources)),
@@ -161,8 +169,12 @@ impl ActionPlanner {
         };
         last.take_if(|it| it.client != client);
         let survey = || {
-            let sources =
-                Sources::of(&self.store, &self.workspace, client.clone(), self.planner.sharing());
+            let sharing = self.planner.sharing().refreshed();
+            // An executor outlasts a pull that brings an inner project.
+            let inner =
+                if self.is_local { Ok(()) } else { sharing.check_owners_below(&self.workspace) };
+            let sources = inner
+                .and_then(|()| Sources::of(&self.store, &self.workspace, client.clone(), sharing));
             Survey { invocation: action.invocation.clone(), client, sources: sources.map(Arc::new) }
         };
         last.get_or_insert_with(survey).sources.clone()
@@ -172,13 +184,11 @@ impl ActionPlanner {
     pub fn is_free(&self, action: &Action) -> bool {
         let mut all = ActionEnd::new(0, [action.digest; 2], Usage::default());
         let is_read = all.add(&self.store, "", &TreeEntry::Directory(action.inputs)).is_ok();
-        let Some((_, sharing, sources)) = self.command_of(action).ok().filter(|_| is_read) else {
+        let Some((_, _, sources)) = self.command_of(action).ok().filter(|_| is_read) else {
             return false;
         };
         all.outputs.iter().all(|(path, entry)| match entry {
-            ActionOutput::File(content, _) => {
-                sources.check(&sharing, path.as_ref(), Some(*content)).is_ok()
-            }
+            ActionOutput::File(content, _) => sources.check(path.as_ref(), Some(*content)).is_ok(),
             _ => true,
         })
     }

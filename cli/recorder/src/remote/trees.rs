@@ -18,14 +18,12 @@ use crate::model::listing::{DIRECTORY, FILE, LINK};
 use crate::model::observation::Status;
 use crate::model::only_here::OnlyHere;
 use crate::model::system::{self, Effect};
-use crate::trust::sharing::Sharing;
 use crate::trust::sources::Sources;
 
 /// The trees of one action.
 #[derive(Debug)]
 pub(super) struct Trees {
     store: Store,
-    sharing: Sharing,
     sources: Arc<Sources>,
     /// Tree for `/`. Without an image, it has only the inputs.
     root: ValueName,
@@ -38,7 +36,6 @@ impl Trees {
     pub(super) fn of(
         store: &Store,
         action: &Action,
-        sharing: Sharing,
         sources: Arc<Sources>,
     ) -> Result<Self, BuildError> {
         let image =
@@ -47,7 +44,7 @@ impl Trees {
         let inputs = (ACTION_ROOT[1..].to_owned(), TreeEntry::Directory(action.first_tree(store)?));
         let root = with_entries(store, image.as_ref(), [inputs].into())?;
         let (store, has_image) = (store.clone(), image.is_some());
-        Ok(Self { store, sharing, sources, root, has_image, directories: HashMap::new() })
+        Ok(Self { store, sources, root, has_image, directories: HashMap::new() })
     }
 
     /// Returns true if the trees say what is at a path, and not this machine.
@@ -136,9 +133,7 @@ impl Trees {
     }
 
     fn check(&self, place: &Path, content: Option<Digest>) -> Result<(), OnlyHere> {
-        place
-            .strip_prefix(ACTION_ROOT)
-            .map_or(Ok(()), |path| self.sources.check(&self.sharing, path, content))
+        place.strip_prefix(ACTION_ROOT).map_or(Ok(()), |path| self.sources.check(path, content))
     }
 
     fn add_entry(&mut self, place: &Path, view: &mut View) -> Result<Option<TreeEntry>, OnlyHere> {

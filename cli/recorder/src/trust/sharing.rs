@@ -11,6 +11,7 @@ use mesh_protocol::disclosure::Rule;
 use mesh_protocol::name::Digest;
 use mesh_store::Store;
 use mesh_store::privacy::{Inquiry, Owners, Privacy};
+use mesh_watch::walk::Walk;
 use parking_lot::Mutex;
 
 use super::permissions::is_closed_on_purpose;
@@ -124,6 +125,11 @@ impl Sharing {
         rules
     }
 
+    /// Returns the same rules, with the settings of projects as they are now.
+    pub(crate) fn refreshed(&self) -> Self {
+        Self { inquiry: Arc::new(self.privacy.inquiry().into()), ..self.clone() }
+    }
+
     /// Adds the files that the words of a command name, and the installations of its programs.
     pub(crate) fn for_command(&self, command: &RecordedCommand, is_test: bool) -> Self {
         let mut rules = Self { directory: command.directory.clone(), ..self.clone() };
@@ -168,7 +174,7 @@ impl Sharing {
     }
 
     /// Checks the same for everything at or below a path.
-    pub(super) fn check_owners_below(&self, path: &Path) -> Result<(), OnlyHere> {
+    pub(crate) fn check_owners_below(&self, path: &Path) -> Result<(), OnlyHere> {
         let mut inquiry = self.inquiry.lock();
         let owners = inquiry.of_all_at(path);
         inquiry.check(&owners, false).map_err(OnlyHere::of_error)
@@ -177,6 +183,30 @@ impl Sharing {
     /// Returns true unless an object was made from something that stays here.
     pub(super) fn is_free_object(&self, name: Digest) -> bool {
         self.inquiry.lock().check(&self.privacy.of_object(name), false).is_ok()
+    }
+
+    /// Gives an object the owners of a file with its content, instead of those of what else had that content.
+    pub(super) fn own_object(&self, name: Digest, file: &Path) {
+        let mut inquiry = self.inquiry.lock();
+        let owners = inquiry.of_path(file);
+        self.privacy.mark_object(name, &inquiry.restricted(owners));
+    }
+
+    /// Checks that no link on a path has the name of a private file, unless the user has released the place where it ends.
+    pub(super) fn check_links(&self, path: &Path, place: &Path) -> Result<(), OnlyHere> {
+        let is_named = |link: &Path| {
+            let mut released = self.named.iter().chain(&self.shared);
+            link.canonicalize().is_ok_and(|end| released.any(|it| *it == end || it == place))
+        };
+        let mut walk = Walk::new(path);
+        while walk.advance() {
+            let Ok(text) = walk.here().read_link() else { continue };
+            if has_secret_name(walk.here()) && !is_named(walk.here()) {
+                return Err(OnlyHere::PrivateFile(walk.here().into()));
+            }
+            walk.follow(&text).map_err(OnlyHere::of_error)?;
+        }
+        Ok(())
     }
 
     fn add_mention(&mut self, path: &Path) {

@@ -35,7 +35,7 @@ const SEPARATORS: &[char] = &[' ', '\t', '"', '\'', ',', ';'];
 
 /// The private files that a client can reach, at one time.
 #[derive(Debug)]
-pub(crate) struct Traces {
+pub(super) struct Traces {
     store: Store,
     /// Each with the number of its fragments that show it.
     files: Vec<(PathBuf, usize)>,
@@ -87,10 +87,10 @@ impl Traces {
         Ok(Self { store: store.clone(), files, search, weights, known: Mutex::default() })
     }
 
-    /// Checks that an object has no likely secret of a private file, and less than half of its fragments.
-    pub(crate) fn check_object(&self, name: Digest) -> Result<(), OnlyHere> {
+    /// Returns a private file of which an object has a likely secret, or half of the fragments.
+    pub(super) fn in_object(&self, name: Digest) -> Result<Option<&Path>, OnlyHere> {
         if self.weights.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
         let known = self.known.lock().get(&name).copied();
         let found = match known {
@@ -101,16 +101,13 @@ impl Traces {
             }
         };
         self.known.lock().insert(name, found);
-        self.verdict(found)
+        Ok(found.map(|file| &*self.files[file].0))
     }
 
-    /// Checks the same for a text.
-    pub(crate) fn check_text(&self, text: &str) -> Result<(), OnlyHere> {
-        self.verdict(self.find(text.as_bytes()).map_err(OnlyHere::of_error)?)
-    }
-
-    fn verdict(&self, found: Option<usize>) -> Result<(), OnlyHere> {
-        found.map_or(Ok(()), |file| Err(OnlyHere::PrivateFile(self.files[file].0.clone())))
+    /// Returns the same for a text.
+    pub(super) fn in_text(&self, text: &str) -> Result<Option<&Path>, OnlyHere> {
+        let found = self.find(text.as_bytes()).map_err(OnlyHere::of_error)?;
+        Ok(found.map(|file| &*self.files[file].0))
     }
 
     fn find(&self, mut data: impl Read) -> io::Result<Option<usize>> {

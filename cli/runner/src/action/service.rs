@@ -55,7 +55,9 @@ impl Actions {
     ) -> Self {
         let SessionOptions { home, directory, shared, rule, .. } = &options;
         let planner = RemotePlanner::new(store.clone(), home, directory, shared, Arc::clone(rule));
-        let planner = planner.map(|it| ActionPlanner::new(store.clone(), it, directory.clone()));
+        let is_local = options.policy.reach == Reach::Here;
+        let planner =
+            planner.map(|it| ActionPlanner::new(store.clone(), it, directory.clone(), is_local));
         let runner = Arc::new(Runner {
             store: store.clone(),
             options,
