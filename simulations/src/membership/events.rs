@@ -50,7 +50,7 @@ impl World {
             last_chance_s: self.now_s,
             monthly_since_s: self.now_s,
             heard: BTreeSet::new(),
-            witnessed: BTreeSet::new(),
+            witnessed: BTreeMap::new(),
         });
     }
 

@@ -45,11 +45,19 @@ impl World {
         }
         for (at, other, peer) in ends {
             let (now_s, sponsor) = (self.clock_s(at), self.machines[other].sponsor);
+            let certificate = self.machines[other].registry.certificate();
+            let admitted_s = certificate.map(|it| it.member.grant.issued_s);
             let machine = &mut self.machines[at];
             machine.registry.record_connection(peer, None, now_s);
             machine.registry.record_acceptance(peer);
-            let knows = machine.heard.contains(&other)
-                || machine.heard.contains(&sponsor) && machine.witnessed.contains(&other);
+            // An earlier admission says nothing about a later one: a ticket of another admin is the way to return.
+            let is_witness = machine
+                .witnessed
+                .get(&other)
+                .zip(admitted_s)
+                .is_some_and(|(all, last)| all.contains(&last));
+            let knows =
+                machine.heard.contains(&other) || machine.heard.contains(&sponsor) && is_witness;
             if knows && self.is_honest(at) {
                 self.violate(&format!("member {at} admits the revoked machine {other} again"));
             }

@@ -5,7 +5,8 @@
 //! renewals. Revoked admins keep signing. A run checks that:
 //!
 //! - no member loses its certificate while it can reach, at least monthly, an admin that it has ever listed;
-//! - no node admits a machine after it has learned that the machine is revoked, or the admin that it saw admit it;
+//! - no node admits a machine after it has learned that the machine is revoked, or the admin that it saw redeem the
+//!   machine's last ticket;
 //! - after twenty calm days, all members list each other, and neither they nor a newcomer admit a revoked machine.
 //!
 //! Time advances in steps of days. Addresses, gossip and the duration of messages are not modelled: in each step, a node
@@ -118,8 +119,8 @@ struct Machine {
     monthly_since_s: u64,
     /// Machines whose revocation it has learned.
     heard: BTreeSet<usize>,
-    /// Machines that it has listed with the certificate of their sponsor.
-    witnessed: BTreeSet<usize>,
+    /// Machines that it has listed with the certificate of their sponsor, and the times of these admissions.
+    witnessed: BTreeMap<usize, BTreeSet<u64>>,
 }
 
 /// All machines. The founder is number 0.
@@ -195,7 +196,10 @@ impl World {
         let admins = self.all(|number| self.machines[number].is_admin && self.is_sound(number));
         for number in self.all(|number| self.is_sound(number)) {
             let known = &self.machines[number].witnessed;
-            if admins.iter().any(|admin| known.contains(admin) && self.can_reach(number, *admin)) {
+            if admins
+                .iter()
+                .any(|admin| known.contains_key(admin) && self.can_reach(number, *admin))
+            {
                 self.check_certificate(number);
             }
         }

@@ -211,7 +211,10 @@ impl World {
                     .member(it.peer())
                     .is_some_and(|known| known.certificate == *it || it.is_current(now_s))
             });
-            witnessed.extend(shown.iter().map(|it| self.numbers[&it.peer()]));
+            for certificate in &shown {
+                let admissions = witnessed.entry(self.numbers[&certificate.peer()]).or_default();
+                admissions.insert(certificate.member.grant.issued_s);
+            }
             match step {
                 Ok(Step::Changed(changes)) => self.on_changes(to, changes),
                 Ok(Step::Total(total)) => {

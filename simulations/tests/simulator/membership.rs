@@ -3,6 +3,7 @@
 use mesh_simulations::membership::{Plan, Report, run};
 
 const FIVE_YEARS: Plan = Plan { members: 10, days: 5 * 365, step_days: 10 };
+const LARGER: Plan = Plan { members: 24, step_days: 7, ..FIVE_YEARS };
 
 fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
@@ -37,7 +38,7 @@ mod years {
 
     #[test]
     fn a_larger_mesh_also_meets_the_rare_cases() {
-        let reports = run_seeds(&Plan { members: 24, step_days: 7, ..FIVE_YEARS }, 3);
+        let reports = run_seeds(&LARGER, 3);
         let all = |count: fn(&Report) -> u64| reports.iter().map(count).sum::<u64>();
         assert!(
             all(|it| it.rescues) > 0
@@ -50,6 +51,12 @@ mod years {
     #[test]
     fn a_dialer_does_not_take_its_own_refusal_for_a_revocation() {
         assert_eq!(run(&FIVE_YEARS, 27).violations, [""; 0]);
+    }
+
+    /// With this seed, the founder is off while a machine gets a second ticket, and later revokes the issuer.
+    #[test]
+    fn a_machine_whose_last_admission_was_missed_is_excluded_through_the_admin_that_renewed_it() {
+        assert_eq!(run(&LARGER, 1_799_139_214).violations, [""; 0]);
     }
 
     #[test]
