@@ -231,8 +231,8 @@ fn a_report_lists_what_each_member_received() {
 fn local_work_is_neither_sent_nor_announced_even_after_a_restart() {
     let mut team = Team::new();
     drop(team.members.take(0));
-    let run = "mesh run --json -i a.c -o copy";
-    let thunks = ["--local -- cp a.c copy", "-- cp -- a.c copy"].map(|rest| {
+    let run = "echo for-the-team > b.c; mesh run --json -o copy";
+    let thunks = ["--local -i a.c -- cp a.c copy", "-i b.c -- cp b.c copy"].map(|rest| {
         let result: Value =
             serde_json::from_str(&team.shell(&format!("{run} {rest}")).ok()).unwrap();
         result["thunk"].as_str().unwrap().to_owned()
@@ -242,6 +242,7 @@ fn local_work_is_neither_sent_nor_announced_even_after_a_restart() {
     let is_found =
         |thunk: &str| team.members.home(1).run(["find", thunk]).stdout.contains("run by");
     wait_until("the announcement of the other result", || is_found(&thunks[1]));
+    wait_until("its copy", || !team.stored("for-the-team").is_empty());
     assert!(!is_found(&thunks[0]));
 
     let home = team.members.home(0).home().join("config.toml");
@@ -257,6 +258,7 @@ fn local_work_is_neither_sent_nor_announced_even_after_a_restart() {
         assert_eq!(team.says(SENDING[6].0, "keeps all work on this machine").code, Some(64));
         fs::remove_file(file).unwrap();
     }
+    crate::cache::wait_until_copied(team.members.home(0));
     assert_eq!(team.stored("open_source") + &team.stored("data/a"), "");
 }
 
