@@ -27,6 +27,7 @@ use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
+use std::sync::OnceLock;
 
 pub use build_scenario::{BuildMode, BuildScenario};
 use container::Container;
@@ -279,9 +280,19 @@ pub fn finished(output: Output) -> Finished {
     }
 }
 
-/// Returns the path of the `mesh` that was built beside this test.
+/// Set by [`use_optimised_binary`]. Each test has a process of its own.
+static OPTIMISED: OnceLock<PathBuf> = OnceLock::new();
+
+/// Returns the path of the `mesh` under test: usually the one that was built beside this test.
 pub fn binary() -> PathBuf {
-    program_beside_tests("mesh")
+    OPTIMISED.get().cloned().unwrap_or_else(|| program_beside_tests("mesh"))
+}
+
+/// Lets the running test use the program of the packages. The test belongs to `optimised` in `tests/suite/tiers`.
+pub fn use_optimised_binary() {
+    let binary = target().join("optimised/mesh");
+    assert!(binary.exists(), "{} is not built: run tests/run", binary.display());
+    OPTIMISED.get_or_init(|| binary);
 }
 
 fn program_beside_tests(name: &str) -> PathBuf {

@@ -147,6 +147,8 @@ fn chromium_shows_the_pool_during_a_build_and_then_its_critical_path_and_causes(
 
 #[test]
 fn chromium_and_top_show_200_members() {
+    // Without optimisation, 200 idle nodes alone need two cores.
+    mesh_tests::use_optimised_binary();
     // Each node stands for a machine. At normal priority, the 199 others are an owner who leaves it no core to lend.
     rustix::process::nice(19).unwrap();
     let homes = (0..200).map(|_| MeshHome::new()).collect();
