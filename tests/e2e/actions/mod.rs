@@ -1,6 +1,7 @@
 //! Remote Execution, with a client of the tests and with Bazel.
 
 mod bazel;
+mod privacy;
 mod protocol;
 mod running;
 mod team;

@@ -163,12 +163,9 @@ impl ActionPlanner {
     fn sources_for(&self, action: &Action) -> Result<Arc<Sources>, OnlyHere> {
         let mut last = self.survey.lock();
         last.take_if(|it| it.invocation.is_empty() || it.invocation != action.invocation);
-        let client = match &*last {
-            Some(survey) => survey.client.refreshed(),
-            None => Client::find(&self.workspace).refreshed(),
-        };
-        last.take_if(|it| it.client != client);
+        let changed = last.take_if(|it| it.client.refresh());
         let survey = || {
+            let client = changed.map_or_else(|| Client::find(&self.workspace), |it| it.client);
             let sharing = self.planner.sharing().refreshed();
             // An executor outlasts a pull that brings an inner project.
             let inner =

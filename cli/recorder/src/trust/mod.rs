@@ -3,6 +3,7 @@
 pub(crate) mod changes;
 pub(crate) mod client;
 mod permissions;
+mod places;
 pub mod private_files;
 pub(crate) mod sharing;
 pub(crate) mod sources;

@@ -163,26 +163,28 @@ impl Sharing {
 
     /// Checks that the projects of the command let it leave.
     pub(crate) fn check_command(&self) -> Result<(), OnlyHere> {
-        self.inquiry.lock().check(&self.owners, false).map_err(OnlyHere::of_error)
+        self.check(|_| self.owners.clone())
     }
 
     /// Checks the same for a path. To name a file lifts no restriction of its project.
     pub(crate) fn check_owners(&self, path: &Path) -> Result<(), OnlyHere> {
-        let mut inquiry = self.inquiry.lock();
-        let owners = inquiry.of_path(path);
-        inquiry.check(&owners, false).map_err(OnlyHere::of_error)
+        self.check(|inquiry| inquiry.of_path(path))
     }
 
     /// Checks the same for everything at or below a path.
     pub(crate) fn check_owners_below(&self, path: &Path) -> Result<(), OnlyHere> {
+        self.check(|inquiry| inquiry.of_all_at(path))
+    }
+
+    fn check(&self, find: impl FnOnce(&mut Inquiry) -> Owners) -> Result<(), OnlyHere> {
         let mut inquiry = self.inquiry.lock();
-        let owners = inquiry.of_all_at(path);
+        let owners = find(&mut inquiry);
         inquiry.check(&owners, false).map_err(OnlyHere::of_error)
     }
 
     /// Returns true unless an object was made from something that stays here.
     pub(super) fn is_free_object(&self, name: Digest) -> bool {
-        self.inquiry.lock().check(&self.privacy.of_object(name), false).is_ok()
+        self.check(|_| self.privacy.of_object(name)).is_ok()
     }
 
     /// Gives an object the owners of a file with its content, instead of those of what else had that content.
@@ -192,8 +194,14 @@ impl Sharing {
         self.privacy.mark_object(name, &inquiry.restricted(owners));
     }
 
-    /// Checks that no link on a path has the name of a private file, unless the user has released the place where it ends.
-    pub(super) fn check_links(&self, path: &Path, place: &Path) -> Result<(), OnlyHere> {
+    /// Checks that no link on a path has the name of a private file or is in a private directory, unless the user has
+    /// released the place where it ends.
+    pub(super) fn check_links(
+        &self,
+        path: &Path,
+        place: &Path,
+        is_private_directory: impl Fn(&Path) -> bool,
+    ) -> Result<(), OnlyHere> {
         let is_named = |link: &Path| {
             let mut released = self.named.iter().chain(&self.shared);
             link.canonicalize().is_ok_and(|end| released.any(|it| *it == end || it == place))
@@ -201,8 +209,11 @@ impl Sharing {
         let mut walk = Walk::new(path);
         while walk.advance() {
             let Ok(text) = walk.here().read_link() else { continue };
-            if has_secret_name(walk.here()) && !is_named(walk.here()) {
-                return Err(OnlyHere::PrivateFile(walk.here().into()));
+            let link = walk.here();
+            if (has_secret_name(link) || link.parent().is_some_and(&is_private_directory))
+                && !is_named(link)
+            {
+                return Err(OnlyHere::PrivateFile(link.into()));
             }
             walk.follow(&text).map_err(OnlyHere::of_error)?;
         }

@@ -10,7 +10,6 @@ use aho_corasick::AhoCorasick;
 use mesh_protocol::disclosure::{Rule, assignments};
 use mesh_protocol::name::Digest;
 use mesh_store::Store;
-use mesh_store::privacy::VERSION_CONTROL;
 use parking_lot::Mutex;
 
 use crate::model::only_here::OnlyHere;
@@ -46,21 +45,11 @@ pub(super) struct Traces {
 }
 
 impl Traces {
-    /// Reads private files, and those in private directories, except those that may be sent.
-    pub(super) fn of(
-        store: &Store,
-        (mut left, rule): (Vec<PathBuf>, &Rule),
-        is_released: impl Fn(&Path) -> bool,
-    ) -> Result<Self, OnlyHere> {
+    /// Reads private files.
+    pub(super) fn of(store: &Store, private: Vec<PathBuf>, rule: &Rule) -> Result<Self, OnlyHere> {
         let (mut files, mut texts, mut total) = (Vec::new(), BTreeMap::new(), 0);
-        while let Some(path) = left.pop() {
-            // What mesh cannot read, the client cannot read either.
-            let Ok(found) = path.symlink_metadata() else { continue };
-            if found.is_dir() && !VERSION_CONTROL.iter().any(|it| path.ends_with(it)) {
-                left.extend(path.read_dir().into_iter().flatten().flatten().map(|it| it.path()));
-            }
-            let is_wanted = found.is_file() && !is_released(&path);
-            let Some(Ok(file)) = is_wanted.then(|| File::open(&path)) else { continue };
+        for path in private {
+            let Ok(file) = File::open(&path) else { continue };
             let mut content = Vec::new();
             total +=
                 file.take(BEGINNING_BYTES).read_to_end(&mut content).map_err(OnlyHere::of_error)?;
