@@ -31,6 +31,11 @@ fn private_inputs_stay_here_with_what_is_made_from_them_and_so_does_a_restricted
     }
     let unread = client.execute(&Script::new("true", files([(".env", "canary of a name")]), &[]));
     assert_eq!(worker_of(&unread), name(WORKER));
+    let passed = Script::new("true", files([("a/.env", "canary of a name")]), &["a"]);
+    let outputs = client.outputs(&client.execute(&passed).result.unwrap());
+    assert_eq!(outputs["a/.env"], "canary of a name");
+    let (colleague, other) = (members.home(2), super::workspace());
+    assert!(Client::start(colleague, other.path(), &[]).cached(&passed).is_none());
     drop(client);
     fs::create_dir(workspace.path().join("closed")).unwrap();
     fs::write(workspace.path().join("closed/.mesh.toml"), "[send]\nlocal = true\n").unwrap();
@@ -40,8 +45,32 @@ fn private_inputs_stay_here_with_what_is_made_from_them_and_so_does_a_restricted
     assert_eq!(worker_of(&client.execute(&expanded)), "");
     assert!(client.cached(&expanded).is_some());
     assert_eq!(stored(&members, "canary of"), "");
-    let other = super::workspace();
-    assert!(Client::start(members.home(2), other.path(), &[]).cached(&expanded).is_none());
+    assert!(Client::start(colleague, other.path(), &[]).cached(&expanded).is_none());
+}
+
+#[test]
+fn what_a_plain_run_has_made_stays_here_whatever_has_kept_it_from_a_sandbox() {
+    let (Some(members), workspace, other) = (team(), workspace(), workspace()) else { return };
+    fs::write(other.path().join(".mesh.toml"), "[send]\nlocal = true\n").unwrap();
+    fs::write(other.path().join("plans"), "canary of a project").unwrap();
+    let client = Client::start(members.home(0), workspace.path(), &["--remote-only"]);
+    let (start, end) = other.path().to_str().unwrap().split_at(6);
+    for (number, line) in [
+        format!("cat {start}{end}/plans"),
+        format!("a={start}; cat $a'{end}'/plans"),
+        format!("cat /proc/loadavg > /dev/null; a={start}; cat $a'{end}'/plans"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let line = format!("(echo {number}; {line}) > out");
+        let first = client.execute(&Script::new(&line, files([]), &["out"]));
+        let made = client.outputs(first.result.as_ref().unwrap());
+        assert_eq!(made["out"], format!("{number}\ncanary of a project"));
+        let second = client.execute(&Script::new("cat out", made, &[]));
+        assert_eq!([worker_of(&first), worker_of(&second)], ["", ""], "{line}");
+    }
+    assert_eq!(stored(&members, "canary of"), "");
 }
 
 #[test]

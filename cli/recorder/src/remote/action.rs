@@ -9,6 +9,7 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 
 use mesh_protocol::limits;
+use mesh_protocol::name::Digest;
 use mesh_protocol::thunk::{Usage, is_cut};
 use mesh_protocol::tree::TreeEntry;
 use mesh_store::Store;
@@ -177,17 +178,21 @@ impl ActionPlanner {
         last.get_or_insert_with(survey).sources.clone()
     }
 
-    /// Returns true if other members may get all variables and inputs of an action.
-    pub fn is_free(&self, action: &Action) -> bool {
+    /// Returns the objects of an end, except for copies of inputs that other members may get.
+    pub fn new_objects(&self, action: &Action, end: &ActionEnd) -> HashSet<Digest> {
+        let mut new = HashSet::from_iter(end.objects());
         let mut all = ActionEnd::new(0, [action.digest; 2], Usage::default());
         let is_read = all.add(&self.store, "", &TreeEntry::Directory(action.inputs)).is_ok();
-        let Some((_, _, sources)) = self.command_of(action).ok().filter(|_| is_read) else {
-            return false;
-        };
-        all.outputs.iter().all(|(path, entry)| match entry {
-            ActionOutput::File(content, _) => sources.check(path.as_ref(), Some(*content)).is_ok(),
-            _ => true,
-        })
+        let Some(sources) = self.sources_for(action).ok().filter(|_| is_read) else { return new };
+        for (path, entry) in &all.outputs {
+            if let ActionOutput::File(content, _) = entry
+                && new.contains(content)
+                && sources.check(path.as_ref(), Some(*content)).is_ok()
+            {
+                new.remove(content);
+            }
+        }
+        new
     }
 
     fn kind_of(&self, action: &Action) -> Kind {
@@ -227,6 +232,12 @@ impl ActionPlanner {
                 trees.at(&Path::new(ACTION_ROOT).join(path).components().collect::<PathBuf>())?
             {
                 end.add(&self.store, path, &entry).map_err(OnlyHere::of_error)?;
+            }
+        }
+        // An input among the outputs reaches the team with the result, even if the action has not read it.
+        for (path, entry) in &end.outputs {
+            if let ActionOutput::File(content, _) = entry {
+                trees.check(&Path::new(ACTION_ROOT).join(path), Some(*content))?;
             }
         }
         apply(&report.changes, action, &mut end)?;

@@ -132,7 +132,8 @@ impl Trees {
         Ok(Some(place.to_owned()))
     }
 
-    fn check(&self, place: &Path, content: Option<Digest>) -> Result<(), OnlyHere> {
+    /// Checks that an input may be sent, or the names in a directory if there is no content.
+    pub(super) fn check(&self, place: &Path, content: Option<Digest>) -> Result<(), OnlyHere> {
         place.strip_prefix(ACTION_ROOT).map_or(Ok(()), |path| self.sources.check(path, content))
     }
 

@@ -151,24 +151,27 @@ async fn until_valid<T, F: Future<Output = Result<T, OnlyHere>>>(
     run().await
 }
 
-/// Keeps on this machine what a plain run may have made from something private. The same content from a sandbox is free.
-fn mark(store: &Store, run: &ActionRun, is_private: bool) {
-    let (privacy, private) = (store.privacy(), Owners::unknown());
-    for object in run.end.objects() {
-        if is_private {
-            privacy.mark_object(object, &private);
-        } else if run.uncacheable.is_none() && privacy.of_object(object) == private {
-            privacy.mark_object(object, &Owners::default());
+impl Submitted {
+    /// Keeps the outputs of a plain run on this machine, because nobody has seen what it read. The same content from a
+    /// sandbox is free.
+    fn mark(&self, end: &ActionEnd, is_plain: bool) {
+        let (privacy, private) = (self.runner.store.privacy(), Owners::unknown());
+        if is_plain {
+            let new = match &self.runner.planner {
+                Ok(planner) => planner.new_objects(&self.action, end),
+                Err(_) => end.objects().collect(),
+            };
+            new.into_iter().for_each(|it| privacy.mark_object(it, &private));
+        } else {
+            let marked = end.objects().filter(|it| privacy.of_object(*it) == private);
+            marked.for_each(|it| privacy.mark_object(it, &Owners::default()));
         }
     }
-}
 
-impl Submitted {
     /// Returns nothing if the action has come back.
     async fn attempt(&self, place: Place, turn: &Turn) -> Result<Option<ActionRun>, BuildError> {
-        let Runner { store, planner, .. } = &*self.runner;
+        let store = &self.runner.store;
         let _shown = (place == Place::Here).then(|| self.runner.show_here(&self.action.label));
-        let mut is_private = false;
         let mut run = match place {
             Place::Elsewhere => match until_valid(|| self.offer(turn)).await {
                 Ok(run) => run,
@@ -189,14 +192,12 @@ impl Submitted {
                 }
                 Err(reason) => {
                     turn.explain_plain_run(&reason);
-                    is_private = matches!(reason, OnlyHere::PrivateFile(_))
-                        || !planner.as_ref().is_ok_and(|it| it.is_free(&self.action));
                     let end = plainly::run(store, &self.action).await?;
                     ActionRun { uncacheable: Some(reason.to_string()), ..ActionRun::of(end, None) }
                 }
             },
         };
-        mark(store, &run, is_private);
+        self.mark(&run.end, run.uncacheable.is_some());
         run.end.names.clone_from(&self.action.outputs);
         if let Err(reason) = self.cache.add(&self.action, &run.end) {
             run.uncacheable = Some(reason.to_string());
