@@ -16,7 +16,7 @@ use super::traces::Traces;
 use crate::model::only_here::OnlyHere;
 use crate::model::text::printable;
 
-/// What a client can make its inputs from, at one time.
+/// The files from which a client can make its inputs, at one time.
 #[derive(Debug)]
 pub(crate) struct Sources {
     store: Store,
