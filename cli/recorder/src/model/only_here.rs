@@ -71,6 +71,11 @@ impl OnlyHere {
     pub(crate) fn of_error(error: impl std::error::Error) -> Self {
         Self::Other(error.to_string())
     }
+
+    /// Returns a reason whose text may have paths from a client.
+    pub(crate) fn of_text(text: &str) -> Self {
+        Self::Other(super::text::printable(text))
+    }
 }
 
 impl From<Uncacheable> for OnlyHere {

@@ -10,11 +10,10 @@ use super::private_files;
 use super::sharing::Sharing;
 use crate::model::only_here::OnlyHere;
 use crate::model::system;
-use crate::model::text::printable;
 
 /// The places from which a client takes its inputs.
 #[derive(Debug)]
-pub(super) struct Places {
+pub(super) struct ClientPlaces {
     pub(super) workspace: PathBuf,
     pub(super) client: Client,
     /// The rules without those of a command: to mention an input releases nothing.
@@ -23,7 +22,7 @@ pub(super) struct Places {
     linked: Vec<PathBuf>,
 }
 
-impl Places {
+impl ClientPlaces {
     /// Also returns their private files. Fails if a link leads to a project with further restrictions.
     pub(super) fn of(
         workspace: &Path,
@@ -33,7 +32,7 @@ impl Places {
         let (mut links, mut files) = (client.links(), Vec::new());
         let mut places = Self { workspace: workspace.into(), client, sharing, linked: Vec::new() };
         let mut private = places.search(workspace, &mut links)?;
-        // The open links come first: what they lead to is not private because a private one leads there too.
+        // Links in private directories come last, so that they do not make private what an open one leads to.
         loop {
             if let Some(link) = links.pop() {
                 let Some(place) = places.follow(&link)? else { continue };
@@ -77,7 +76,7 @@ impl Places {
             let hint = "; if that repository is no longer in use, run `bazel clean --expunge`";
             let hint = if self.client.owns(link) { hint } else { "" };
             let text = format!("{} leads to restricted files: {reason}{hint}", link.display());
-            OnlyHere::Other(printable(&text))
+            OnlyHere::of_text(&text)
         })?;
         self.linked.extend(place.is_dir().then(|| place.clone()));
         Ok(Some(place))

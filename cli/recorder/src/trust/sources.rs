@@ -1,7 +1,7 @@
 //! Applies the rules of privacy to the inputs of actions, which are copies.
 //!
 //! An input has the rules of its original, if that is a file of the user with the same content. Otherwise the client has
-//! made it, from any of its [`Places`]. It is searched for [`Traces`] of their private files.
+//! made it, from any of its [`ClientPlaces`]. It is searched for [`Traces`] of their private files.
 
 use std::path::{Path, PathBuf};
 
@@ -9,18 +9,17 @@ use mesh_protocol::name::Digest;
 use mesh_store::Store;
 
 use super::client::{Client, EXTERNAL};
-use super::places::Places;
+use super::places::ClientPlaces;
 use super::private_files::has_secret_name;
 use super::sharing::Sharing;
 use super::traces::Traces;
 use crate::model::only_here::OnlyHere;
-use crate::model::text::printable;
 
 /// The files from which a client can make its inputs, at one time.
 #[derive(Debug)]
 pub(crate) struct Sources {
     store: Store,
-    places: Places,
+    places: ClientPlaces,
     traces: Traces,
 }
 
@@ -32,14 +31,14 @@ impl Sources {
         client: Client,
         sharing: Sharing,
     ) -> Result<Self, OnlyHere> {
-        let (places, private) = Places::of(workspace, client, sharing)?;
+        let (places, private) = ClientPlaces::of(workspace, client, sharing)?;
         let traces = Traces::of(store, private, &places.sharing.rule)?;
         Ok(Self { store: store.clone(), places, traces })
     }
 
     /// Checks that an input may be sent, or the names in a directory if there is no content. `path` is that in its action.
     pub(crate) fn check(&self, path: &Path, content: Option<Digest>) -> Result<(), OnlyHere> {
-        let Places { workspace, client, sharing, .. } = &self.places;
+        let ClientPlaces { workspace, client, sharing, .. } = &self.places;
         let own = workspace.join(path);
         let Some(content) = content else {
             return if own.exists() { sharing.check_owners(&own) } else { Ok(()) };
@@ -78,7 +77,7 @@ impl Sources {
                 && self.store.hash_file(place).is_ok_and(|it| it.name.digest() == content)
         };
         let Some(source) = of_user.iter().find(is_same) else {
-            return Err(only_here(&format!("{} {fault}", path.display())));
+            return Err(OnlyHere::of_text(&format!("{} {fault}", path.display())));
         };
         sharing.own_object(content, source);
         Ok(())
@@ -87,15 +86,10 @@ impl Sources {
     /// Checks that the words and variables of an action may be sent.
     pub(crate) fn check_text(&self, text: &str) -> Result<(), OnlyHere> {
         self.traces.in_text(text)?.map_or(Ok(()), |private| {
-            Err(only_here(&format!(
+            Err(OnlyHere::of_text(&format!(
                 "its command has text of the private file {}",
                 private.display()
             )))
         })
     }
-}
-
-/// The text has paths from a client.
-fn only_here(text: &str) -> OnlyHere {
-    OnlyHere::Other(printable(text))
 }
