@@ -145,7 +145,8 @@ impl Marks {
         symlink(&set, mark).or_else(|_| replace(mark, |new| symlink(&set, new))).map(|()| true)
     }
 
-    /// Removes the old marks of files that are gone, and those of names that `is_used` refuses.
+    /// Removes the old marks of files that are gone, and those of names that `is_used` refuses. An object that returns gets
+    /// its owners from its file or step again, except for an unknown one, so those marks stay.
     pub(super) fn sweep(&self, is_used: impl Fn(Digest) -> bool) {
         // The directory of a file may only be unmounted.
         let is_gone = |file: &PathBuf| {
@@ -159,6 +160,7 @@ impl Marks {
         let names = self.root.join("names").read_dir().into_iter().flatten().flatten();
         let names = names.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
         let names = names.filter(|name| !is_used(*name)).map(|name| self.of_name(name));
+        let names = names.filter(|mark| self.read(mark) != Owners::unknown());
         for mark in files.map(|file| self.of_file(&file)).chain(names) {
             let made = mark.symlink_metadata().and_then(|it| it.modified());
             if made.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > GRACE)) {

@@ -3,15 +3,19 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use mesh_tests::{Random, TestMesh, name, rounds};
+use mesh_tests::{MeshHome, Random, TestMesh, name, rounds};
 
 use super::team::{WORKER, team, worker_of};
 use super::{Client, Script, files, workspace};
 
 /// Returns the files of the worker that contain a text.
 fn stored(members: &TestMesh, text: &str) -> String {
+    stored_in(members.home(WORKER), text)
+}
+
+fn stored_in(member: &MeshHome, text: &str) -> String {
     let mut search = std::process::Command::new("grep");
-    let found = search.args(["-rl", text]).arg(members.home(WORKER).home()).output();
+    let found = search.args(["-rl", text]).arg(member.home()).output();
     String::from_utf8_lossy(&found.unwrap().stdout).into_owned()
 }
 
@@ -71,6 +75,27 @@ fn what_a_plain_run_has_made_stays_here_whatever_has_kept_it_from_a_sandbox() {
         assert_eq!([worker_of(&first), worker_of(&second)], ["", ""], "{line}");
     }
     assert_eq!(stored(&members, "canary of"), "");
+}
+
+#[test]
+fn the_output_of_a_plain_run_stays_here_if_a_client_brings_it_back_after_its_eviction() {
+    let (Some(members), workspace) = (team(), workspace()) else { return };
+    let home = members.home(0);
+    let start = || Client::start(home, workspace.path(), &["--remote-only"]);
+    let client = start();
+    let encode = Script::new("base64 .env > out", files([(".env", "canary of a name")]), &["out"]);
+    let made = client.outputs(&client.execute(&encode).result.unwrap());
+    let encoded = made["out"].trim().to_owned();
+    drop(client);
+    assert_ne!(stored_in(home, &encoded), "");
+    let mut age = std::process::Command::new("find");
+    age.current_dir(home.home().join("store"));
+    age.args("blobs owners -exec touch -ch -d 2020-01-01 {} +".split(' '));
+    assert!(age.status().unwrap().success());
+    home.ok(["gc", "--clear"]);
+    assert_eq!(stored_in(home, &encoded), "");
+    assert_eq!(worker_of(&start().execute(&Script::new("cat out", made, &[]))), "");
+    assert_eq!(stored(&members, &encoded), "");
 }
 
 #[test]
