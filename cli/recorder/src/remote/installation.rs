@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fs, io};
 
 use mesh_protocol::name::ValueName;
@@ -15,6 +16,9 @@ use crate::os::own_program;
 
 /// Directory of its copy in this user's state.
 const DIRECTORY: &str = "recorder";
+
+/// Time for which the process that has written a copy may still need it.
+const IN_USE: Duration = Duration::from_secs(60);
 
 /// The program as an input of thunks.
 #[derive(Clone, Debug)]
@@ -61,13 +65,22 @@ fn without_debug_information(home: &Path) -> io::Result<PathBuf> {
     if path.exists() {
         return Ok(path);
     }
-    // Other versions.
-    let _ = fs::remove_dir_all(&directory);
     files::create_private_directory(&directory)?;
+    let is_old = |it: &fs::DirEntry| {
+        let written = it.metadata().and_then(|it| it.modified());
+        written.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > IN_USE))
+    };
+    for other in directory.read_dir()?.flatten().filter(is_old) {
+        // Another process may have removed it.
+        let _ = fs::remove_file(other.path());
+    }
     let mut file = tempfile::NamedTempFile::new_in(&directory)?;
     own_program::write_stripped(file.as_file_mut())?;
-    file.persist(&path).map_err(|error| error.error)?;
-    Ok(path)
+    // Another process may have been faster, and be reading its copy.
+    match file.persist_noclobber(&path) {
+        Err(failure) if !path.exists() => Err(failure.error),
+        _ => Ok(path),
+    }
 }
 
 /// Stores a tree without subdirectories.
@@ -83,4 +96,25 @@ pub(super) fn put_files(
     store
         .put_tree_value(&Tree::new(entries).map_err(OnlyHere::of_error)?)
         .map_err(OnlyHere::of_error)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_copy_replaces_old_ones_and_disturbs_no_other_process() {
+        let home = tempfile::tempdir().unwrap();
+        let directory = home.path().join(DIRECTORY);
+        fs::create_dir(&directory).unwrap();
+        let create = |name: &str| fs::File::create(directory.join(name)).unwrap();
+        create("old").set_modified(std::time::UNIX_EPOCH).unwrap();
+        create("in use");
+        let copy = || without_debug_information(home.path()).unwrap().metadata().unwrap().ino();
+        let copies =
+            std::thread::scope(|it| [(); 4].map(|()| it.spawn(copy)).map(|it| it.join().unwrap()));
+        assert_eq!(copies, [copy(); 4]);
+        assert!(directory.join("in use").exists());
+        assert_eq!(directory.read_dir().unwrap().count(), 2);
+    }
 }
