@@ -95,10 +95,18 @@ fn a_private_file_stays_here_unless_it_is_shared() {
 #[test]
 fn a_private_file_in_a_closed_directory_is_not_released_by_a_script_that_mentions_it() {
     let (members, place) = (TestMesh::on_loopback(2), tempfile::tempdir().unwrap());
-    shell(place.path(), "mkdir -m 700 closed; echo hidden > closed/file");
-    let mut command = elsewhere(members.home(0), place.path(), &[], "wc -c < closed/file");
-    let done = finished(command.output().unwrap());
-    assert!(done.stdout == "7\n" && done.stderr.contains("which mesh does not send"), "{done:?}");
+    let lines = "mkdir -p work/closed closed/inner .ssh open; chmod 700 work/closed closed
+        for it in work/closed closed closed/inner .ssh open; do echo hidden > $it/file; done
+        for it in work/.env .env work/closed/link closed/link work/link; do ln -s $PWD/open/file $it; done";
+    shell(place.path(), lines);
+    let private = "closed/file ../closed/file ../closed/inner/file ../closed/inner/* ../.ssh/file \
+                   .env ../.env closed/link ../closed/link";
+    let private = private.split(' ').map(|it| (it, "which mesh does not send"));
+    for (path, said) in private.chain(["../open/file", "link"].map(|it| (it, "run by n1"))) {
+        let (work, line) = (place.path().join("work"), format!("cat {path} | wc -c"));
+        let done = finished(elsewhere(members.home(0), &work, &[], &line).output().unwrap());
+        assert!(done.stdout == "7\n" && done.stderr.contains(said), "{path}: {done:?}");
+    }
 }
 
 #[test]

@@ -98,9 +98,7 @@ impl ClientPlaces {
     /// Checks the same for the links by which a path leads to a place.
     pub(super) fn check_way(&self, path: &Path, place: &Path) -> Result<(), OnlyHere> {
         self.sharing.check_links(path, place, |directory| {
-            self.root_of(directory).is_some()
-                && self.check(directory).is_err()
-                && !self.client.owns(directory)
+            self.check(directory).is_err() && !self.client.owns(directory)
         })
     }
 }

@@ -230,7 +230,11 @@ impl Sharing {
                 .for_each(|it| self.add_installation(it));
         }
         // A word such as `..` names no particular file.
-        if self.is_particular(&place) && !self.directory.starts_with(&place) {
+        if self.is_particular(&place)
+            && !self.directory.starts_with(&place)
+            && (place == path
+                || self.check_links(path, &place, |it| self.has_private_way(it, None)).is_ok())
+        {
             self.mentioned.push(place);
         }
     }
@@ -296,9 +300,12 @@ impl Sharing {
         let is_open_itself = |root: &PathBuf| {
             is_open(root) && (place != root || !is_private(root)) && !has_secret_name(root)
         };
-        // A mention opens no private directory of the project.
+        // A mention opens no private directory.
         let is_outside = self.project.as_ref().is_none_or(|it| !place.starts_with(it));
-        let mentioned = self.mentioned.iter().filter(|_| is_outside);
+        let mentioned = self
+            .mentioned
+            .iter()
+            .filter(|it| is_outside && place.starts_with(it) && !self.has_private_way(it, None));
         let mut roots = self.software.iter().chain(&self.readable).chain(mentioned);
         let is_named = place == self.directory || self.named.iter().any(|it| it == place);
         let is_released = self.shared.iter().any(is_open) || roots.any(is_open_itself);
@@ -312,17 +319,23 @@ impl Sharing {
     /// directories above `root` do not count.
     pub(super) fn check_declared(&self, place: &Path, root: Option<&Path>) -> Result<(), OnlyHere> {
         let Err(refusal) = self.check_content(place) else { return Ok(()) };
-        let is_private = |at: &Path| {
-            has_secret_name(at) || root.is_none_or(|it| at.starts_with(it)) && self.is_closed(at)
-        };
-        let mut way = place
-            .ancestors()
-            .take_while(|at| self.is_particular(at) && !self.directory.starts_with(at));
-        if way.any(is_private) || has_credentials(place) {
+        if self.has_private_way(place, root) || has_credentials(place) {
             Err(refusal)
         } else {
             self.check_owners(place)
         }
+    }
+
+    /// Returns true if a place or a directory around it is private. The home and what is around the working directory do
+    /// not count, nor do the permissions above `root`.
+    fn has_private_way(&self, place: &Path, root: Option<&Path>) -> bool {
+        let is_private = |at: &Path| {
+            has_secret_name(at) || root.is_none_or(|it| at.starts_with(it)) && self.is_closed(at)
+        };
+        place
+            .ancestors()
+            .take_while(|at| self.is_particular(at) && !self.directory.starts_with(at))
+            .any(is_private)
     }
 
     fn is_closed(&self, place: &Path) -> bool {
