@@ -77,4 +77,5 @@ pub use replay::key::Keys;
 pub use replay::maker::{Maker, Source, Standing};
 pub use replay::outlines::Outlines;
 pub use replay::variables::{ChangedVariables, VariableFingerprints};
+pub use trust::chosen_names::chosen_names;
 pub use trust::private_files;

@@ -9,7 +9,7 @@ use super::team::{WORKER, team, worker_of};
 use super::{Client, Script, files, workspace};
 
 /// Returns the files of the worker that contain a text.
-fn stored(members: &TestMesh, text: &str) -> String {
+pub(super) fn stored(members: &TestMesh, text: &str) -> String {
     stored_in(members.home(WORKER), text)
 }
 
@@ -75,6 +75,43 @@ fn what_a_plain_run_has_made_stays_here_whatever_has_kept_it_from_a_sandbox() {
         assert_eq!([worker_of(&first), worker_of(&second)], ["", ""], "{line}");
     }
     assert_eq!(stored(&members, "canary of"), "");
+}
+
+#[test]
+fn the_names_that_a_plain_run_has_chosen_stay_here_wherever_a_client_puts_them() {
+    let (Some(members), workspace) = (team(), workspace()) else { return };
+    let client = Client::start(members.home(0), workspace.path(), &["--remote-only"]);
+    let mut random = Random::new();
+    for round in 0..rounds(24) {
+        let is_private = round % 2 == 0;
+        let (source, mark) = if is_private { (".env", "canary") } else { ("open", "public") };
+        let (text, output) = (format!("{mark}{round}"), format!("made{round}"));
+        let (line, path, content) = *random.choose(&[
+            ("mkdir -p OUT; touch OUT/NAME", "OUT/NAME", ""),
+            ("mkdir -p OUT/NAME; touch OUT/NAME/file", "OUT/NAME/file", ""),
+            ("mkdir -p OUT/lib/deep; touch OUT/lib/deep/NAME", "OUT/lib/deep/NAME", ""),
+            ("mkdir -p OUT; ln -s NAME OUT/link", "OUT/link", "->NAME"),
+            ("rm -rf OUT; ln -s NAME OUT", "OUT", "->NAME"),
+        ]);
+        let (made, old) = (format!("bin/{output}"), format!("bin/{output}/lib/old"));
+        let line = line.replace("OUT", &made).replace("NAME", &format!("$(cat {source})"));
+        let mut inputs = files([(source, &text)]);
+        let has_old = random.below(2) == 0;
+        inputs.extend(has_old.then(|| (old.clone(), String::new())));
+        let first = client.execute(&Script::new(&line, inputs, &[&made]));
+        assert_eq!(first.result.unwrap().exit_code, 0, "{line}");
+        let moved = format!("{}{output}", random.choose(&["bin/", "", "test.runfiles/main/"]));
+        let [path, content] =
+            [path, content].map(|it| it.replace("OUT", &moved).replace("NAME", &text));
+        let second = client.execute(&Script::new("ls -lR", [(path, content)].into(), &[]));
+        let worker = if is_private { String::new() } else { name(WORKER) };
+        assert_eq!(worker_of(&second), worker, "{line}, as {moved}: {}", second.message);
+        if has_old {
+            let again = Script::new("ls -R", [(old, String::new())].into(), &[]);
+            assert_eq!(worker_of(&client.execute(&again)), name(WORKER), "{line}");
+        }
+    }
+    assert_eq!(stored(&members, "canary"), "");
 }
 
 #[test]

@@ -148,6 +148,7 @@ impl ActionPlanner {
         };
         let sharing = self.planner.sharing().for_command(&command, true);
         let sources = self.sources_for(action)?;
+        sources.check_names(action.inputs)?;
         let texts = action.words.iter().chain(action.environment.values());
         sources.check_text(&Vec::from_iter(texts.map(String::as_str)).join("\n"))?;
         let variables = sharing.rule.outgoing(&command.environment, &command.words);

@@ -5,9 +5,10 @@
 
 use std::path::{Path, PathBuf};
 
-use mesh_protocol::name::Digest;
+use mesh_protocol::name::{Digest, ValueName};
 use mesh_store::Store;
 
+use super::chosen_names::NameSearch;
 use super::client::{Client, EXTERNAL};
 use super::places::ClientPlaces;
 use super::private_files::has_secret_name;
@@ -21,6 +22,7 @@ pub(crate) struct Sources {
     store: Store,
     places: ClientPlaces,
     traces: Traces,
+    names: NameSearch,
 }
 
 impl Sources {
@@ -33,7 +35,12 @@ impl Sources {
     ) -> Result<Self, OnlyHere> {
         let (places, private) = ClientPlaces::of(workspace, client, sharing)?;
         let traces = Traces::of(store, private, &places.sharing.rule)?;
-        Ok(Self { store: store.clone(), places, traces })
+        Ok(Self { store: store.clone(), places, traces, names: NameSearch::new(store, workspace) })
+    }
+
+    /// Checks that the names in a tree of inputs may be sent. The client may have put any of them into the words.
+    pub(crate) fn check_names(&self, inputs: ValueName) -> Result<(), OnlyHere> {
+        self.names.check(&self.places.sharing, "", inputs)
     }
 
     /// Checks that an input may be sent, or the names in a directory if there is no content. `path` is that in its action.

@@ -18,6 +18,7 @@ use mesh_protocol::sched::offload::{Need, Return};
 use mesh_recorder::team::ActionCache;
 use mesh_recorder::{
     Action, ActionEnd, ActionPlanner, BuildError, ErrorKind, OnlyHere, RemoteResult, Uncacheable,
+    chosen_names,
 };
 use mesh_sandbox::{BestEngine, Engine, Exit, SandboxJob};
 use mesh_store::Store;
@@ -155,15 +156,17 @@ impl Submitted {
     /// Keeps the outputs of a plain run on this machine, because nobody has seen what it read. The same content from a
     /// sandbox is free.
     fn mark(&self, end: &ActionEnd, is_plain: bool) {
-        let (privacy, private) = (self.runner.store.privacy(), Owners::unknown());
+        let Runner { store, options, planner, .. } = &*self.runner;
+        let (privacy, private) = (store.privacy(), Owners::unknown());
+        let names = chosen_names(store, &options.directory, &self.action, end);
         if is_plain {
-            let new = match &self.runner.planner {
+            let new = match planner {
                 Ok(planner) => planner.new_objects(&self.action, end),
                 Err(_) => end.objects().collect(),
             };
-            new.into_iter().for_each(|it| privacy.mark_object(it, &private));
+            new.into_iter().chain(names).for_each(|it| privacy.mark_object(it, &private));
         } else {
-            let marked = end.objects().filter(|it| privacy.of_object(*it) == private);
+            let marked = end.objects().chain(names).filter(|it| privacy.of_object(*it) == private);
             marked.for_each(|it| privacy.mark_object(it, &Owners::default()));
         }
     }
