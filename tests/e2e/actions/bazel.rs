@@ -4,6 +4,7 @@ use std::process::Command;
 
 use mesh_tests::{MeshHome, Report, binary, finished, skip, target};
 
+use super::privacy::stored;
 use super::team::{WORKER, team};
 
 /// Beginning of each script.
@@ -163,8 +164,9 @@ fn private_files_stay_here_also_behind_links_and_in_other_repositories() {
         ln -s ~/single ~/linked .; ln -s ~/closed/file behind
         write ~/open canary; ln -s ~/open .env; write ~/keys/file canary; ln -s ~/keys .ssh
         write ~/far canary; ln -s ~/far ~/.env; ln -s ~/.env through
+        write ~/further canary; ln -s ~/further ~/closed/link; ln -s ~/closed/link between
         copies free free linked/free @other//:free @new//:free
-        copies private single behind .env .ssh/file through {{,linked/,@other//:,@new//:}}{{sub/own,closed/file}}
+        copies private single behind .env .ssh/file through between {{,linked/,@other//:,@new//:}}{{sub/own,closed/file}}
         write ~/restricted/file canary; printf '[send]\nlocal = true\n' > ~/restricted/.mesh.toml
         write ~/beyond canary; ln -s ~/beyond ~/restricted/link; ln -s ~/restricted/link passing
         copies passing passing; rm passing
@@ -172,12 +174,39 @@ fn private_files_stay_here_also_behind_links_and_in_other_repositories() {
     );
     let said = project.run(members.home(0), "first", &lines);
     let counts = ["free", "private", "passing", "restricted"].map(|it| project.counts(it));
-    assert_eq!(counts, [[8, 0, 8], [26, 0, 0], [2, 0, 0], [2, 0, 0]], "{said}");
+    assert_eq!(counts, [[8, 0, 8], [28, 0, 0], [2, 0, 0], [2, 0, 0]], "{said}");
     let hinted = said.lines().filter(|it| it.contains("bazel clean --expunge"));
     assert!(hinted.map(|it| it.contains("external/restricted")).eq([true]), "{said}");
-    let mut search = Command::new("grep");
-    let found = search.args(["-rlE", "canary|yranac"]).arg(members.home(WORKER).home()).output();
-    assert_eq!(String::from_utf8_lossy(&found.unwrap().stdout), "");
+    assert_eq!(["canary", "yranac"].map(|it| stored(&members, it)), ["", ""]);
+}
+
+#[test]
+fn what_a_build_without_mesh_or_a_plain_run_has_made_from_a_private_file_stays_here() {
+    let (Some(project), Some(members)) = (Project::new("double-conversion"), team()) else {
+        return;
+    };
+    let lines = r#"mkdir chain; echo yranac > chain/.env; echo 1 > chain/open
+        cat > chain/named.bzl << 'END'
+def _named(ctx):
+    made = ctx.actions.declare_directory("made")
+    ctx.actions.run_shell(inputs = [ctx.file._text], outputs = [made], command = "touch %s/$(rev chain/.env)" % made.path)
+    return DefaultInfo(files = depset([made]))
+named = rule(_named, attrs = {"_text": attr.label(default = ".env", allow_single_file = True)})
+END
+        cat > chain/BUILD << 'END'
+load(":named.bzl", "named")
+named(name = "named")
+genrule(name = "turned", srcs = [".env"], outs = ["turned.out"], cmd = "rev $< > $@")
+genrule(name = "joined", srcs = ["turned", "open"], outs = ["joined.out"], cmd = "cat $(SRCS) > $@")
+genrule(name = "listed", srcs = ["named", "open"], outs = ["listed.out"], cmd = "ls $(SRCS) > $@")
+genrule(name = "free", srcs = ["open"], outs = ["free.out"], cmd = "cat $< > $@")
+END
+        plain build //chain:all; echo 2 > chain/open
+        WHERE=--remote-only meshed chain build //chain:all
+        grep -x canary bazel-bin/chain/joined.out; grep -x canary bazel-bin/chain/listed.out"#;
+    let said = project.run(members.home(0), "first", lines);
+    assert_eq!(project.counts("chain"), [5, 0, 1], "{said}");
+    assert_eq!(stored(&members, "canary"), "");
 }
 
 #[test]

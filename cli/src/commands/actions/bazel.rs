@@ -44,6 +44,8 @@ pub(super) fn options(socket: &Path, (here, elsewhere): (usize, usize)) -> Vec<O
         // The inputs have to be where the actions run.
         "--remote_cache=".into(),
         "--noremote_upload_local_results".into(),
+        // Bazel 7 would keep the outputs of a build without mesh, of which nobody knows what they were made from.
+        "--remote_default_exec_properties=mesh=1".into(),
         // Bazel 7 would fail if the store has had to remove an output since an earlier build.
         "--experimental_remote_cache_eviction_retries=5".into(),
     ];
