@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -42,6 +43,10 @@ class Nodes:
         """Waits until the requester has a connection to each worker."""
         for worker in self._workers:
             self._lab.wait_for(self._log, f"{worker.name} connected")
+
+    def copies_waiting(self, variables: dict[str, str]) -> int:
+        """Returns the number of results that a node has still to copy to others."""
+        return int(json.loads(self._lab.run([self._program, "status", "--json"], variables))["copies"]["waiting"])
 
     def home(self, member: Member) -> dict[str, str]:
         """Returns the variables with which a command uses the node of a member."""

@@ -59,6 +59,14 @@ class Tool(abc.ABC):
     def send_compiler(self) -> None:
         """Provides all workers with the compiler."""
 
+    def is_at_rest(self) -> bool:
+        """Returns true if the daemons have nothing left to do for earlier builds."""
+        return True
+
+    def come_to_rest(self) -> None:
+        """Waits for that, so that the next tool has the cores and the lines for itself."""
+        self.lab.wait_until("the daemons to rest", self.is_at_rest)
+
     def compile(self, requester: Host, sources: list[str], recipe: str) -> None:
         """Runs a recipe for sources with these stems, all at once."""
         tree = self.directory / f"first-{requester.name}"
@@ -67,6 +75,7 @@ class Tool(abc.ABC):
             put(tree / f"{stem}.c", c_source(1))
         put(tree / "Makefile", f"all: {' '.join(f'{stem}.o' for stem in sources)}", "%.o: %.c", f"\t{recipe}")
         self.lab.run([*requester.enter, *self.command(["make", "-j"])], self.variables_of[requester.name], tree)
+        self.come_to_rest()
 
     def command(self, build: list[str]) -> list[str]:
         """Returns a build command as the user of this tool types it."""
@@ -101,6 +110,9 @@ class Mesh(Tool):
 
     def wait_until_ready(self) -> None:
         self.nodes.wait_until_connected()
+
+    def is_at_rest(self) -> bool:
+        return not any(map(self.nodes.copies_waiting, self.variables_of.values()))
 
     def send_compiler(self) -> None:
         for host in self.network.requesters:

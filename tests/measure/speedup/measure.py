@@ -103,6 +103,7 @@ def run_build(tool: Tool, tree: Path, command: list[str], compiles: int | None, 
     # An interrupted build may remove its outputs.
     times = finished_compiles(tree)
     stop(build, grace_s=20)
+    tool.come_to_rest()
     cpu_s, (sent_now, received_now) = cpu_time_s(tool.daemon) - cpu_s, network.traffic()
     output = log.read_text(errors="replace")
     is_complete = build.returncode == 0 and bool(times) and compiles in (None, len(times))
