@@ -131,9 +131,9 @@ def together(
         "distcc": lambda: Distcc(office.network, is_shared=True),
         "icecream": lambda: Icecream(office.network, is_shared=True),
     }
-    seats = {}
+    seats, started = {}, {}
     for name in tools:
-        tool = starts[name]()
+        tool = started[name] = starts[name]()
         tool.wait_until_ready()
         tool.send_compiler()
         seats[name] = seats_of(tool, traces)
@@ -143,4 +143,5 @@ def together(
         for way in tools:
             if CASES[name].kind == "make" or way not in PEERS:
                 yield from run_case(lab, name, way, seats[way][: CASES[name].requesters], office)
+                started[way].come_to_rest()
     office.network.remove()
