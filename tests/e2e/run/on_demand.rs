@@ -110,6 +110,26 @@ fn a_private_file_in_a_closed_directory_is_not_released_by_a_script_that_mention
 }
 
 #[test]
+fn the_same_files_leave_an_open_home_and_a_closed_one() {
+    let members = TestMesh::on_loopback(2);
+    for mode in [755, 750, 700] {
+        let home = tempfile::tempdir().unwrap();
+        let lines = "mkdir work data closed; echo ../data/other > work/name
+            for it in data/file data/other data/own closed/file; do echo hidden > $it; done
+            chmod 600 data/own; chmod 700 closed";
+        shell(home.path(), &format!("{lines}; chmod {mode} ."));
+        let private = ["$(cat name)", "../data/own", "../closed/file"];
+        let private = private.map(|it| (it, "which mesh does not send"));
+        for (path, said) in private.into_iter().chain([("../data/file", "run by n1")]) {
+            let (work, line) = (home.path().join("work"), format!("cat {path} | wc -c"));
+            let mut command = elsewhere(members.home(0), &work, &[], &line);
+            let done = finished(command.env("HOME", home.path()).output().unwrap());
+            assert!(done.stdout == "7\n" && done.stderr.contains(said), "{mode}, {path}: {done:?}");
+        }
+    }
+}
+
+#[test]
 fn commands_that_append_to_one_file_lose_no_line() {
     let (members, place) = (TestMesh::on_loopback(2), tempfile::tempdir().unwrap());
     let mut command = members.home(0).command(["xargs", "--remote-only", "echo {} >> log", ":::"]);
