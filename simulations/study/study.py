@@ -239,7 +239,7 @@ def conclusions() -> str:
         f"It is slower than `b-level` with all run times known on {listed(ideals)}.",
         f"Without second copies, the time of the bag changes by {stragglers['bag']} if one run in a hundred is slow, "
         f"and that of FFmpeg by {stragglers['FFmpeg']} if one in twenty is.",
-        f"The default's second copies lose to LATE on {listed(losses(late))}.",
+        f"Cases in which the default's second copies lose to LATE: {listed(losses(late))}.",
         f"Thirty new volunteers instead of trusted hosts cost {cost_of_volunteers(600, {})[1]} on a bag of 600 "
         f"tasks, and {cost_of_volunteers(15_000, {})[1]} on one of 15,000.",
         f"From 128 to 1,000 slots, FFmpeg shows these differences in time: {listed(growth)}.",
