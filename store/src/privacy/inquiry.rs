@@ -1,6 +1,6 @@
 //! Finds the owners of paths, and their restrictions.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
@@ -9,13 +9,11 @@ use std::sync::atomic::Ordering;
 
 use mesh_protocol::disclosure::Restriction;
 
+use super::cargo::{profiles_at, roots_around};
 use super::marks::Marks;
 use super::owners::Owners;
 use super::projects::other_project;
 use super::{Privacy, Refusal, process};
-
-/// Files that Cargo locks in the directory of a profile. Earlier releases have only the second.
-const CARGO_LOCKS: [&str; 2] = [".cargo-build-lock", ".cargo-lock"];
 
 /// Directories of the system's packages and of the kernel. They contain no project, and most inputs.
 const OF_SYSTEM: &[&str] = &[
@@ -52,14 +50,14 @@ pub(super) struct Directory {
     following: Option<PathBuf>,
     /// In a build directory, the directory of the sources that it mirrors.
     sources: Option<PathBuf>,
-    /// True if Cargo puts its products here or above, each beside a list of its sources.
-    has_products: bool,
+    /// The [profiles of Cargo](super::cargo) whose sources its files may contain.
+    profiles: Vec<PathBuf>,
 }
 
 impl Directory {
     /// Returns true if its files may have further owners.
     pub(super) fn has_owned_files(&self) -> bool {
-        self.has_marks || self.following.is_some() || self.has_products
+        self.has_marks || self.following.is_some() || !self.profiles.is_empty()
     }
 
     fn marked(&self, marks: &Marks, entry: &Path) -> Owners {
@@ -80,15 +78,22 @@ pub struct Inquiry {
     /// The sum of the restrictions at and above each directory, and whether it has settings itself.
     settings: HashMap<OsString, (Arc<Restriction>, bool)>,
     /// Directory of the work that the questions are about; empty if that is unknown.
-    pub(super) work: PathBuf,
-    /// True while the questions are about the sources of a product.
+    work: PathBuf,
+    /// Possible roots of the workspace of each profile, for that work.
+    roots: HashMap<PathBuf, Arc<[PathBuf]>>,
+    /// True while the questions are about the sources of a profile.
     is_in_list: bool,
 }
 
 impl Inquiry {
     pub(super) fn new(privacy: Privacy) -> Self {
-        let (directories, settings, work) = Default::default();
-        Self { privacy, generation: 0, directories, settings, work, is_in_list: false }
+        let (directories, settings, work, roots) = Default::default();
+        Self { privacy, generation: 0, directories, settings, work, roots, is_in_list: false }
+    }
+
+    pub(super) fn set_work(&mut self, directory: &Path) {
+        self.work = directory.to_owned();
+        self.roots.clear();
     }
 
     pub(super) fn settings(&mut self, directory: &Path) -> (Arc<Restriction>, bool) {
@@ -131,8 +136,7 @@ impl Inquiry {
         found.others.add(&above.marked(marks, path));
         found.has_marks = above.has_marks && marks.below(path).exists();
         found.following = marks.following(path).filter(|it| it.exists());
-        found.has_products =
-            above.has_products || CARGO_LOCKS.iter().any(|name| path.join(name).exists());
+        found.profiles.extend(profiles_at(path));
         // Levels that the sources lack, such as CMakeFiles, are passed over.
         let mirrored = || above.sources.as_ref()?.join(path.file_name()?).canonicalize().ok();
         if let Some(sources) = projects.sources_of_part(path).or_else(mirrored) {
@@ -160,31 +164,20 @@ impl Inquiry {
         let around = self.add_directory(path.parent().unwrap_or(path), owners);
         owners.add(&around.marked(&self.privacy.0.marks, path));
         // A list also names generated sources, which are among the products.
-        if around.has_products && !std::mem::replace(&mut self.is_in_list, true) {
-            self.add_sources(path, owners);
+        if !std::mem::replace(&mut self.is_in_list, true) {
+            around.profiles.iter().for_each(|it| _ = owners.add(&self.of_product(it, path)));
             self.is_in_list = false;
         }
     }
 
-    /// Adds the owners of the sources of a product of Cargo.
-    fn add_sources(&mut self, product: &Path, owners: &mut Owners) {
-        let Some(sources) = self.privacy.0.projects.sources_of_product(product) else {
-            owners.add(&Owners::unknown());
-            return;
-        };
-        let (mut sources, relative): (Vec<_>, Vec<_>) =
-            sources.into_iter().partition(|it| it.is_absolute());
-        if !relative.is_empty() {
-            // No file names the root of the workspace, so each package around the product or the work may be it.
-            let around = BTreeSet::from_iter(product.ancestors().chain(self.work.ancestors()));
-            for root in
-                around.into_iter().filter(|it| it.is_absolute() && it.join("Cargo.toml").exists())
-            {
-                let paths = relative.iter().map(|it| root.join(it));
-                sources.extend(paths.filter(|it| it.parent().is_some_and(Path::exists)));
-            }
-        }
-        sources.iter().for_each(|it| _ = owners.add(&self.of_path(it)));
+    fn of_product(&mut self, profile: &Path, file: &Path) -> Owners {
+        let roots = Arc::clone(self.roots.entry(profile.to_owned()).or_insert_with(|| {
+            let absorbed = process::ABSORBED.lock();
+            let known = absorbed.iter().map(PathBuf::as_path);
+            roots_around(known.chain([profile, &self.work])).into()
+        }));
+        let privacy = self.privacy.clone();
+        privacy.0.profiles.owners((profile, file), &roots, |source| self.of_path(source))
     }
 
     /// Returns the path without links, which need not exist. Adds the owners of the links on the way.
@@ -248,7 +241,7 @@ impl Inquiry {
 
     /// Returns the owners of any work in a directory, which a shell may know by another path (`PWD`).
     pub fn of_work_in(&mut self, directory: &Path, spelled: Option<&OsStr>) -> Owners {
-        self.work = directory.to_owned();
+        self.set_work(directory);
         let mut owners = self.of_process();
         let spelled = spelled.map(Path::new).filter(|it| *it != directory);
         let spelled = spelled.filter(|it| self.real(it) == self.real(directory));
@@ -262,7 +255,8 @@ impl Inquiry {
     pub fn of_process(&mut self) -> Owners {
         let privacy = self.privacy.clone();
         let (known, owners) = &mut *privacy.0.absorbed.lock();
-        for path in &process::ABSORBED.lock()[*known..] {
+        let new = process::ABSORBED.lock()[*known..].to_vec();
+        for path in &new {
             let found = self.of_path(path);
             owners.add(&self.restricted(found));
             *known += 1;
@@ -320,6 +314,9 @@ impl Inquiry {
         let (file, mut implied) = (self.real(file), Owners::default());
         let Some(parent) = file.parent() else { return };
         let around = self.add_directory(parent, &mut implied);
+        if !around.profiles.is_empty() {
+            self.privacy.0.profiles.announce_write(&file);
+        }
         let mut added = owners.clone();
         added.0.retain(|root, _| !implied.0.contains_key(root));
         if added.is_empty() && !around.has_owned_files() {

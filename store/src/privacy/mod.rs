@@ -11,6 +11,7 @@
 //!
 //! Non-goal: following data through programs that mesh has not started.
 
+mod cargo;
 mod inquiry;
 mod marks;
 mod owners;
@@ -27,6 +28,9 @@ use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use parking_lot::Mutex;
 use thiserror::Error;
 
+use self::cargo::Profiles;
+#[doc(hidden)]
+pub use self::cargo::is_cargo_profile;
 pub use self::inquiry::{Inquiry, is_of_system};
 use self::marks::Marks;
 pub use self::owners::Owners;
@@ -69,6 +73,7 @@ struct State {
     /// Rises when the mark of a file changes.
     generation: AtomicU64,
     projects: Projects,
+    profiles: Profiles,
     steps: Mutex<HashMap<ThunkName, Owners>>,
     outlines: Mutex<HashMap<ValueName, steps::Outline>>,
     /// Number of the [absorbed](absorb) paths that were looked at, and the owners of all work.
@@ -89,6 +94,7 @@ impl Privacy {
             marks,
             generation: AtomicU64::new(0),
             projects: Projects::default(),
+            profiles: Profiles::default(),
             steps: Mutex::default(),
             outlines: Mutex::default(),
             absorbed: Mutex::new((0, inherited.unwrap_or_default())),

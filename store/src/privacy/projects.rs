@@ -1,6 +1,6 @@
 //! Recognises the directories of projects, and those in which they are built.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::fs::{File, Metadata};
 use std::io::{ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt;
@@ -30,9 +30,6 @@ const RECORDS: [(&str, &str, char); 3] = [
 /// The same for each subdirectory of CMake, whose sources can be anywhere.
 const RECORD_OF_PART: (&str, &str, char) =
     ("cmake_install.cmake", "# Install script for directory: ", '\n');
-
-/// Maximum size of Cargo's list of the sources of a product, in bytes.
-const LIST_BYTES_MAX: u64 = 64 << 20;
 
 /// Number of bytes of a record that are searched.
 const READ_BYTES: u64 = 1 << 20;
@@ -65,7 +62,6 @@ impl<T: Clone> Parsed<T> {
 pub(super) struct Projects {
     settings: Parsed<Restriction>,
     sources: Parsed<Option<PathBuf>>,
-    products: Parsed<Option<Vec<PathBuf>>>,
     checkouts: Mutex<HashMap<PathBuf, bool>>,
 }
 
@@ -80,27 +76,6 @@ impl Projects {
     /// Returns true for the root of version control. No present restriction depends on that, so the answer is kept.
     pub(super) fn is_checkout(&self, directory: &Path) -> bool {
         *self.checkouts.lock().entry(directory.to_owned()).or_insert_with(|| is_checkout(directory))
-    }
-
-    /// Returns the sources that Cargo or rustc lists beside a program or library, without Cargo's downloads; nothing if a
-    /// list cannot be read. Those of rustc may be relative to the root of the workspace.
-    pub(super) fn sources_of_product(&self, product: &Path) -> Option<Vec<PathBuf>> {
-        let own = product.with_extension("d");
-        if own == product {
-            return Some(Vec::new());
-        }
-        // rustc names its list after the crate.
-        let of_crate = own
-            .file_name()
-            .and_then(|it| Some(own.with_file_name(it.to_str()?.strip_prefix("lib")?)));
-        let mut sources = Vec::new();
-        for list in of_crate.iter().chain([&own]) {
-            let Some(found) = list.metadata().ok().filter(|it| !it.is_dir()) else { continue };
-            let read =
-                || crate::files::read(list, LIST_BYTES_MAX).ok().map(|it| paths_in_rules(&it));
-            sources.extend(self.products.get(list, &found, read)?);
-        }
-        Some(sources)
     }
 
     /// Returns the recorded sources of a build directory, or of one inside it.
@@ -119,24 +94,6 @@ impl Projects {
             })
         })
     }
-}
-
-/// Returns the prerequisites in a dependency file, without Cargo's downloads.
-fn paths_in_rules(list: &[u8]) -> Vec<PathBuf> {
-    let text = String::from_utf8_lossy(list).replace("\\ ", "\0");
-    let rules = text.lines().filter(|it| !it.starts_with('#'));
-    let paths = rules.flat_map(|it| it.split(' ').skip(1)).filter(|it| !it.is_empty());
-    let paths = BTreeSet::from_iter(paths.filter(|it| !is_download(it)));
-    paths.into_iter().map(|it| it.replace('\0', " ").into()).collect()
-}
-
-/// A project may be named `registry` too, but Cargo marks its own as a cache.
-fn is_download(path: &str) -> bool {
-    path.split_once("/registry/src/").is_some_and(|(home, rest)| {
-        home.starts_with('/')
-            && !rest.contains("../")
-            && Path::new(home).join("registry/CACHEDIR.TAG").exists()
-    })
 }
 
 fn is_checkout(directory: &Path) -> bool {
@@ -167,30 +124,4 @@ pub fn sources_of(directory: &Path) -> Option<PathBuf> {
 pub fn other_project<'p>(path: &'p Path, project: &Path) -> Option<&'p Path> {
     let mut inner = path.ancestors().take_while(|it| *it != project);
     inner.find(|it| it.join(PROJECT_FILE).exists() || !it.starts_with(project) && is_checkout(it))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_product_whose_list_cannot_be_read_has_unknown_sources() {
-        let place = tempfile::tempdir().unwrap();
-        let sources = || Projects::default().sources_of_product(&place.path().join("app"));
-        assert_eq!(sources(), Some(Vec::new()));
-        File::create(place.path().join("app.d")).unwrap().set_len(LIST_BYTES_MAX + 1).unwrap();
-        assert_eq!(sources(), None);
-    }
-
-    #[test]
-    fn only_the_registry_of_cargo_is_left_out_of_a_list() {
-        let top = tempfile::tempdir().unwrap();
-        std::fs::create_dir_all(top.path().join("cargo/registry")).unwrap();
-        std::fs::write(top.path().join("cargo/registry/CACHEDIR.TAG"), "").unwrap();
-        let [download, outside, own] =
-            ["cargo/registry/src/a.rs", "cargo/registry/src/../b.rs", "work/registry/src/lib.rs"]
-                .map(|it| top.path().join(it));
-        let list = format!("a: {} {} {}\n", download.display(), outside.display(), own.display());
-        assert_eq!(paths_in_rules(list.as_bytes()), [outside, own]);
-    }
 }

@@ -89,7 +89,7 @@ impl Store {
     fn owners_of_files(&self, inquiry: &mut Inquiry, thunk: &Thunk) -> Owners {
         let (spec, mut owners) = (thunk.spec(), Owners::default());
         let directory = Path::new(spec.function.working_directory.as_str());
-        inquiry.work = directory.to_owned();
+        inquiry.set_work(directory);
         inquiry.add_directory(directory, &mut owners);
         spec.symlinks.keys().for_each(|it| inquiry.add_file(it.as_str().as_ref(), &mut owners));
         let mut trees = Vec::new();

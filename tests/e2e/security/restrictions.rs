@@ -179,6 +179,17 @@ fn restrictions_follow_renamed_directories_plain_build_systems_and_nested_calls(
 }
 
 #[test]
+fn restrictions_follow_the_macros_programs_and_generated_sources_of_a_plain_cargo() {
+    let rust = Path::new(env!("CARGO")).parent().unwrap().display();
+    let (mut trial, crates) = (Trial::new(), part("cargo").join("\n"));
+    for script in part("cargo product") {
+        let script = format!("PATH=$PATH:{rust}; restrict\n{crates}\n{script}");
+        trial.case(&part("restriction")[0], &script);
+    }
+    trial.finish();
+}
+
+#[test]
 fn the_free_steps_of_a_mixed_build_travel_and_no_archive_has_the_others() {
     let mut trial = Trial::new();
     let log = trial.run("canary-0001", &part("mixed").join("\n"));

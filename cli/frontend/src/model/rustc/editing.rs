@@ -19,9 +19,6 @@ const OWN_CHANGES: [&[&str]; 2] = [
     &["rev-list", "-1", "HEAD", "--not", "--remotes"],
 ];
 
-/// Names by which Cargo's directory for a profile is known: from 1.100 on, and before.
-const OF_PROFILE: [&str; 2] = [".cargo-build-lock", ".fingerprint"];
-
 /// Returns true if the crate of a call is edited, and keeps the answer for the crates that use it.
 pub(super) fn is_edited(context: &Context<'_>, arguments: &Arguments, package: &Path) -> bool {
     let (cache, directory) = (context.disk_cache(), &context.call.working_directory);
@@ -42,7 +39,7 @@ fn has_own_changes(context: &Context<'_>, list: &Path, package: &Path) -> bool {
     let Ok(text) = mesh_store::files::read(list, LIST_BYTES_MAX) else { return list.exists() };
     let Some(git) = context.find_program("git") else { return true };
     // Build scripts write their sources beside the directory of the outputs.
-    let built = list.ancestors().find(|it| OF_PROFILE.iter().any(|name| it.join(name).exists()));
+    let built = list.ancestors().find(|it| mesh_store::privacy::is_cargo_profile(it));
     let is_source =
         |it: &PathBuf| it.starts_with(package) && built.is_none_or(|b| !it.starts_with(b));
     // Each source has an empty rule.

@@ -4,7 +4,6 @@
 //! Cargo then starts are stand-ins, which print a record: the program, its directory, its arguments (each after `=`)
 //! and its variables, each with a zero byte, and another zero byte at the end.
 
-use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, Permissions};
 use std::os::unix::ffi::OsStrExt;
@@ -35,9 +34,6 @@ exec "$MESH_RUSTDOC" "$@"
 
 /// Variable that names the real rustdoc.
 const REAL_RUSTDOC: &str = "MESH_RUSTDOC";
-
-/// Files that Cargo locks in the directory of a profile. Earlier releases have only the second.
-const LOCKS: [&str; 2] = [".cargo-build-lock", ".cargo-lock"];
 
 /// Builds the tests of a package, and returns a suite for each program and for the documentation of each library.
 pub(super) fn suites(
@@ -76,9 +72,8 @@ pub(super) fn suites(
     let words: Vec<&[u8]> = built.stdout.split(|byte| *byte == 0).collect();
     let records = words.split(|word| word.is_empty()).filter(|words| !words.is_empty());
     let programs = records.clone().map(|words| Path::new(OsStr::from_bytes(words[0])));
-    for built in BTreeSet::from_iter(programs.filter_map(profile_of)) {
-        absorb_sources(built, directory);
-    }
+    // The names and results of the tests come from these programs, also where mesh runs them without watching.
+    programs.filter(|it| it.is_file()).for_each(mesh_store::privacy::absorb);
     let suites: Option<Vec<Suite>> =
         records.map(|words| suite_of(words, &options.arguments)).collect();
     suites.ok_or_else(|| {
@@ -86,45 +81,6 @@ pub(super) fn suites(
             .hint("remove the `runner` from its configuration, or name the test programs")
             .into()
     })
-}
-
-/// Returns the directory in which Cargo has built a program and the crates that it uses.
-fn profile_of(program: &Path) -> Option<&Path> {
-    // The place of the program differs among the releases of Cargo, but all of them lock this directory.
-    let is_locked = |it: &&Path| LOCKS.iter().any(|name| it.join(name).exists());
-    program.ancestors().find(is_locked)
-}
-
-/// Returns the dependency files of all crates in such a directory. The deepest are in `build/PACKAGE/HASH/out`.
-fn lists_in(built: &Path) -> Vec<PathBuf> {
-    let (mut lists, mut level) = (Vec::new(), vec![built.to_owned()]);
-    for _ in 0..5 {
-        let entries = level
-            .iter()
-            .filter(|it| **it != built.join("incremental"))
-            .flat_map(fs::read_dir)
-            .flatten()
-            .flatten();
-        let (found, others): (Vec<_>, _) =
-            entries.map(|it| it.path()).partition(|it| it.extension() == Some("d".as_ref()));
-        lists.extend(found);
-        level = others;
-    }
-    lists
-}
-
-/// Makes the sources of the crates in a directory of Cargo inputs of all tests, because mesh has not watched the build.
-fn absorb_sources(built: &Path, package: &Path) {
-    let lists = Vec::from_iter(lists_in(built).iter().flat_map(fs::read_to_string));
-    // rustc writes an empty rule for each source, relative to the root of the workspace.
-    let sources = lists.iter().flat_map(|it| it.lines()).filter_map(|it| it.strip_suffix(':'));
-    let package = package.canonicalize().unwrap_or_default();
-    let roots = Vec::from_iter(package.ancestors().filter(|it| it.join("Cargo.toml").exists()));
-    for source in BTreeSet::from_iter(sources.filter(|it| !it.contains("/registry/src/"))) {
-        roots
-            .iter()
-            .for_each(|root| mesh_store::privacy::absorb(&root.join(source.replace("\\ ", " "))));
-    }
 }
 
 fn suite_of(words: &[&[u8]], arguments: &[OsString]) -> Option<Suite> {
@@ -153,35 +109,4 @@ fn suite_of(words: &[&[u8]], arguments: &[OsString]) -> Option<Suite> {
         variables.filter(|(name, _)| name != REAL_RUSTDOC && name != "RUSTDOC").collect();
     environment.extend(std::env::var_os("RUSTDOC").map(|own| ("RUSTDOC".into(), own)));
     Some(suite)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_lists_of_all_crates_are_found_in_both_layouts_of_cargo() {
-        for (lock, program, lists) in [
-            (".cargo-lock", "deps/a-1", ["build/b-3/script-3.d", "deps/a-1.d", "deps/b-2.d"]),
-            (
-                ".cargo-build-lock",
-                "build/a/1/out/a-1",
-                ["build/a/1/out/a-1.d", "build/b/2/out/b-2.d", "build/b/3/out/script.d"],
-            ),
-        ] {
-            let target = tempfile::tempdir().unwrap();
-            let built = target.path().join("debug");
-            for file in
-                [lock, program, "incremental/a/b.d"].iter().chain(&lists).map(|it| built.join(it))
-            {
-                fs::create_dir_all(file.parent().unwrap()).unwrap();
-                fs::write(file, "").unwrap();
-            }
-            assert_eq!(profile_of(&built.join(program)), Some(&*built));
-            assert_eq!(
-                BTreeSet::from_iter(lists_in(&built)),
-                lists.map(|it| built.join(it)).into()
-            );
-        }
-    }
 }

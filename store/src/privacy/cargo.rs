@@ -1,0 +1,241 @@
+//! The owners of the files that Cargo has built.
+//!
+//! A file that a plain Cargo has built has no mark. Its dependency file lacks the crates that were linked into it and
+//! the macros that have run, and the output of a build script has none. All of those were built in the same directory,
+//! so each file there belongs to the owners of all sources that are listed there.
+
+use std::collections::{BTreeSet, HashMap};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use parking_lot::Mutex;
+
+use super::marks::is_absence;
+use super::owners::Owners;
+use crate::times::{is_stable, time_of};
+
+/// Files that Cargo locks in the directory of a profile. Releases before 1.100 have only the second.
+const LOCKS: [&str; 2] = [".cargo-build-lock", ".cargo-lock"];
+
+/// Maximum size of a dependency file, in bytes.
+const LIST_BYTES_MAX: u64 = 64 << 20;
+
+/// Time after the announcement of a write in which a change of the file counts as that write.
+const WRITE_TIME: Duration = Duration::from_secs(1);
+
+/// Maximum number of announced writes that stay in memory.
+const WRITES_MAX: usize = 100_000;
+
+/// Returns true for a directory such as `target/debug`.
+pub fn is_cargo_profile(directory: &Path) -> bool {
+    LOCKS.iter().any(|name| directory.join(name).exists())
+}
+
+/// Returns the profiles whose crates can have contributed to the files of a directory, if it is one itself. With
+/// `--target`, macros and build scripts are in that of the host.
+pub(super) fn profiles_at(directory: &Path) -> impl Iterator<Item = PathBuf> {
+    let of_host = || Some(directory.parent()?.parent()?.join(directory.file_name()?));
+    let both = [Some(directory.to_owned()), of_host()].into_iter().flatten();
+    both.take_while(|it| is_cargo_profile(it))
+}
+
+/// The listed sources of one profile.
+#[derive(Debug)]
+struct Survey {
+    begun: SystemTime,
+    /// Owners of the sources with absolute paths.
+    owners: Owners,
+    /// Sources whose paths are relative to the root of a workspace, and their owners for each root that was tried.
+    relative: Vec<PathBuf>,
+    by_root: HashMap<PathBuf, Owners>,
+}
+
+/// The profiles that this process has read from.
+#[derive(Debug, Default)]
+pub(super) struct Profiles {
+    surveys: Mutex<HashMap<PathBuf, Survey>>,
+    writes: Mutex<HashMap<PathBuf, SystemTime>>,
+}
+
+impl Profiles {
+    /// Records that a file in a profile is about to be written, and gets its owners by a mark.
+    pub(super) fn announce_write(&self, file: &Path) {
+        let mut writes = self.writes.lock();
+        if writes.len() >= WRITES_MAX {
+            writes.clear();
+        }
+        writes.insert(file.to_owned(), SystemTime::now());
+    }
+
+    /// Returns true if an unwatched program may have written a file since a time.
+    fn is_new(&self, file: &Path, since: SystemTime) -> bool {
+        let Ok(found) = file.symlink_metadata() else { return false };
+        let changed = (found.ctime(), found.ctime_nsec());
+        !is_stable(changed, changed, since)
+            && self.writes.lock().get(file).is_none_or(|at| *at + WRITE_TIME < time_of(changed))
+    }
+
+    /// Returns the owners of a file by the sources of a profile. The workspace has one of `roots`.
+    pub(super) fn owners(
+        &self,
+        (profile, file): (&Path, &Path),
+        roots: &[PathBuf],
+        mut of_source: impl FnMut(&Path) -> Owners,
+    ) -> Owners {
+        let mut of_all = |sources: Vec<PathBuf>| {
+            let mut sum = Owners::default();
+            sources.iter().for_each(|it| _ = sum.add(&of_source(it)));
+            sum
+        };
+        let mut surveys = self.surveys.lock();
+        // The parts of a file were listed before it was written.
+        if surveys.get(profile).is_some_and(|it| self.is_new(file, it.begun)) {
+            surveys.remove(profile);
+        }
+        let survey = surveys.entry(profile.to_owned()).or_insert_with(|| {
+            let (begun, sources) = (SystemTime::now(), sources_in(profile));
+            let (absolute, relative) =
+                sources.iter().flatten().cloned().partition(|it| it.is_absolute());
+            let owners = sources.map_or_else(Owners::unknown, |_| of_all(absolute));
+            Survey { begun, owners, relative, by_root: HashMap::new() }
+        });
+        let mut owners = survey.owners.clone();
+        for root in roots {
+            owners.add(survey.by_root.entry(root.clone()).or_insert_with(|| {
+                let paths = survey.relative.iter().map(|it| root.join(it));
+                of_all(paths.filter(|it| it.parent().is_some_and(Path::exists)).collect())
+            }));
+        }
+        owners
+    }
+}
+
+/// Returns the directories at and above some paths that may be the root of a workspace. No file of Cargo names it.
+pub(super) fn roots_around<'a>(paths: impl Iterator<Item = &'a Path>) -> Vec<PathBuf> {
+    let around = BTreeSet::from_iter(paths.flat_map(Path::ancestors));
+    let is_root = |it: &&Path| it.is_absolute() && it.join("Cargo.toml").exists();
+    around.into_iter().filter(is_root).map(Path::to_owned).collect()
+}
+
+/// Returns the sources in all dependency files of a profile, without Cargo's downloads; `None` if one cannot be read.
+fn sources_in(profile: &Path) -> Option<BTreeSet<PathBuf>> {
+    let (mut sources, mut registries) = (BTreeSet::new(), HashMap::new());
+    for list in lists_in(profile) {
+        let bytes = match crate::files::read_followed(&list, LIST_BYTES_MAX) {
+            Ok(bytes) => bytes,
+            Err(error) if is_absence(&error) || list.is_dir() => continue,
+            Err(_) => return None,
+        };
+        let text = String::from_utf8_lossy(&bytes).replace("\\ ", "\0");
+        // All rules of a crate have the same prerequisites.
+        let rules = text.lines().filter(|it| !it.starts_with('#'));
+        let rules = BTreeSet::from_iter(rules.filter_map(|it| Some(it.split_once(' ')?.1)));
+        for path in rules.into_iter().flat_map(|it| it.split(' ')).filter(|it| !it.is_empty()) {
+            let path = path.replace('\0', " ");
+            if !is_download(&path, &mut registries) {
+                sources.insert(path.into());
+            }
+        }
+    }
+    Some(sources)
+}
+
+/// Returns the dependency files of a profile. Cargo 1.100 has those of crates in `build/PACKAGE/HASH/out`, and earlier
+/// releases in `deps` and `build/PACKAGE-HASH`.
+fn lists_in(profile: &Path) -> Vec<PathBuf> {
+    let entries = |it: PathBuf| it.read_dir().into_iter().flatten().flatten().map(|it| it.path());
+    let top = ["", "deps", "examples"].into_iter().flat_map(|it| entries(profile.join(it)));
+    let units = entries(profile.join("build")).flat_map(entries);
+    let built = units.flat_map(|it| entries(it.join("out")).chain([it]));
+    top.chain(built).filter(|it| it.extension().is_some_and(|it| it == "d")).collect()
+}
+
+/// A project may be named `registry` too, but Cargo marks its own as a cache.
+fn is_download(path: &str, known: &mut HashMap<String, bool>) -> bool {
+    path.split_once("/registry/src/").is_some_and(|(home, rest)| {
+        let is_cache = || Path::new(home).join("registry/CACHEDIR.TAG").exists();
+        // Crates include their README as `src/../README.md`.
+        let mut depths = rest.split('/').scan(0, |depth, name| {
+            *depth += i32::from(!matches!(name, "" | "." | "..")) - i32::from(name == "..");
+            Some(*depth)
+        });
+        home.starts_with('/')
+            && depths.all(|depth| depth >= 0)
+            && *known.entry(home.to_owned()).or_insert_with(is_cache)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, File};
+
+    use super::*;
+
+    fn write(file: &Path, text: &str) {
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, text).unwrap();
+    }
+
+    fn named(source: &Path) -> Owners {
+        Owners([(source.to_owned(), false)].into())
+    }
+
+    #[test]
+    fn the_lists_of_all_crates_are_found_in_both_layouts_of_cargo() {
+        for lists in [
+            ["a.d", "build/b-3/script-3.d", "deps/b-2.d", "examples/c-4.d"],
+            ["a.d", "build/b/2/out/b-2.d", "build/run/3/out/script.d", "examples/c.d"],
+        ] {
+            let profile = tempfile::tempdir().unwrap();
+            let lists = lists.map(|it| profile.path().join(it));
+            lists.iter().for_each(|it| write(it, ""));
+            write(&profile.path().join("incremental/a/b.d"), "");
+            assert_eq!(BTreeSet::from_iter(lists_in(profile.path())), lists.into());
+        }
+    }
+
+    #[test]
+    fn a_profile_with_a_list_that_cannot_be_read_has_unknown_owners() {
+        let profile = tempfile::tempdir().unwrap();
+        let file = profile.path().join("app");
+        let owners = || Profiles::default().owners((profile.path(), &file), &[], named);
+        fs::create_dir(profile.path().join("conf.d")).unwrap();
+        assert_eq!(owners(), Owners::default());
+        File::create(profile.path().join("other.d")).unwrap().set_len(LIST_BYTES_MAX + 1).unwrap();
+        assert_eq!(owners(), Owners::unknown());
+    }
+
+    #[test]
+    fn only_the_registry_of_cargo_is_left_out_of_a_list() {
+        let top = tempfile::tempdir().unwrap();
+        write(&top.path().join("cargo/registry/CACHEDIR.TAG"), "");
+        let paths = [
+            "cargo/registry/src/a/src/lib.rs",
+            "cargo/registry/src/a/src/../README.md",
+            "cargo/registry/src/a/../../b.rs",
+            "my work/registry/src/lib.rs",
+        ]
+        .map(|it| top.path().join(it));
+        let words = paths.each_ref().map(|it| it.display().to_string().replace(' ', "\\ "));
+        write(&top.path().join("debug/a.d"), &format!("a: {}\n", words.join(" ")));
+        assert_eq!(
+            sources_in(&top.path().join("debug")),
+            Some(paths[2..].iter().cloned().collect())
+        );
+    }
+
+    #[test]
+    fn a_later_build_renews_the_survey_unless_its_file_was_announced() {
+        let (profiles, profile) = (Profiles::default(), tempfile::tempdir().unwrap());
+        let [watched, plain] = ["watched", "plain"].map(|it| profile.path().join(it));
+        let owners = |file| profiles.owners((profile.path(), file), &[], named);
+        assert_eq!(owners(&plain), Owners::default());
+        write(&profile.path().join("deps/p-1.d"), "p: /p/lib.rs\n");
+        write(&watched, "");
+        profiles.announce_write(&watched);
+        assert_eq!(owners(&watched), Owners::default());
+        write(&plain, "");
+        assert_eq!(owners(&plain), named("/p/lib.rs".as_ref()));
+    }
+}
