@@ -90,6 +90,11 @@ impl Entries {
                 .is_some_and(|it| it != UNTRIED || !claimant.leases.is_empty()),
         }
     }
+
+    /// Returns 1 for a new volunteer with an idle slot.
+    fn newcomers(&self) -> usize {
+        self.rank.is_some_and(|it| matches!(it.opening, Opening::Probation(_))).into()
+    }
 }
 
 /// Claimants by their ids. The indexes are those of the last [`Claimants::reindex`].
@@ -103,6 +108,8 @@ pub(super) struct Claimants {
     by_speed: BTreeSet<(Reverse<i32>, ClaimantId)>,
     /// Slots that can check results: all, and by ticket.
     checkers: (usize, BTreeMap<Option<Cohort>, usize>),
+    /// Number of new volunteers with an idle slot, by ticket.
+    newcomers: BTreeMap<Option<Cohort>, usize>,
     /// Number of leases of new volunteers.
     pub(super) unproven_leases: usize,
     /// Number of new volunteers that have had a lease.
@@ -209,6 +216,8 @@ impl Claimants {
         *all = *all + new.checkers - old.checkers;
         let slots = by_ticket.remove(&cohort).unwrap_or(0) + new.checkers - old.checkers;
         by_ticket.extend((slots > 0).then_some((cohort, slots)));
+        let count = self.newcomers.remove(&cohort).unwrap_or(0) + new.newcomers() - old.newcomers();
+        self.newcomers.extend((count > 0).then_some((cohort, count)));
     }
 
     /// Returns the claimants with room in the order in which they are served, from a rank on.
@@ -231,6 +240,11 @@ impl Claimants {
     /// Returns the slots of the workers that can check results: all, and those of a ticket or of trusted members.
     pub(super) fn checkers(&self, of: Option<Cohort>) -> (usize, usize) {
         (self.checkers.0, self.checkers.1.get(&of).copied().unwrap_or(0))
+    }
+
+    /// Returns the tickets of the new volunteers that have an idle slot.
+    pub(super) fn tickets_of_newcomers(&self) -> impl Iterator<Item = Option<Cohort>> {
+        self.newcomers.keys().copied()
     }
 
     /// Returns the claimants that may have changed since the last call.

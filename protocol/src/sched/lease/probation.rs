@@ -79,11 +79,16 @@ impl Probation {
             let free = (2 * checkers).saturating_sub(s.verifier.volunteers().waiting());
             checkers.min(free).saturating_mul(periods as usize).saturating_sub(leases)
         };
+        // Thousands may share a ticket whose checkers are all busy.
+        let has_spare = |s: &Schedule, leases: usize| {
+            spare(s, None, leases) > 0
+                && s.table.claimants.tickets_of_newcomers().any(|it| spare(s, it, leases) > 0)
+        };
         // A first result shows whether a volunteer works at all, so the first few get one lease before others get more.
         for (first, each) in [(UNTRIED, 1), (0, usize::MAX)] {
             let mut from = Bound::Included(Rank::first(Opening::Probation(first)));
             let is_due = |s: &Schedule| first == 0 || s.table.claimants.on_probation < NEWCOMERS;
-            while is_due(s) && spare(s, None, leases) > 0 && has_first_runs(s, is_directed) {
+            while is_due(s) && has_spare(s, leases) && has_first_runs(s, is_directed) {
                 let may_get = |(_, it): &(Rank, &Claimant)| {
                     it.leases.len() < each
                         && spare(s, it.cohort, leases) > 0

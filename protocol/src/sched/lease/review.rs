@@ -19,7 +19,8 @@ use super::schedule::Schedule;
 use super::task::{ActiveLease, Task};
 use super::trials;
 use super::tuning::{
-    DOUBT, PATIENCE_DIVISOR, RESTART_GAIN, REVIEW_INTERVAL, REVIEW_PER_LEASE, RIVALS,
+    DOUBT, PATIENCE_DIVISOR, RESTART_GAIN, REVIEW_DIVISOR, REVIEW_INTERVAL, REVIEW_PER_LEASE,
+    RIVALS,
 };
 use crate::limits;
 use crate::sched::history::Work;
@@ -39,6 +40,7 @@ enum Remedy {
 /// Expected course of a lease.
 struct Outlook {
     lease: LeaseId,
+    has_started: bool,
     work: Work,
     /// Time until its result is here.
     left: Span,
@@ -55,8 +57,9 @@ struct Outlook {
 pub(super) struct Reviewer {
     policy: Box<dyn Speculation>,
     next: Option<Time>,
-    /// End of the pause after the last review.
+    /// Ends of the pauses after the last review: for the number of leases, and for their [length](pause_for).
     rest: Time,
+    lull: Time,
     /// Leases by class that an idle worker would have got at the last review.
     pub(super) wanted: BTreeMap<ResourceClass, u32>,
     /// Number of leases in transfer that a further slot of this machine would have got.
@@ -65,7 +68,8 @@ pub(super) struct Reviewer {
 
 impl Reviewer {
     pub(super) fn new(policy: Box<dyn Speculation>) -> Self {
-        Self { policy, next: None, rest: Time::ZERO, wanted: BTreeMap::new(), in_transfer: 0 }
+        let (rest, lull) = (Time::ZERO, Time::ZERO);
+        Self { policy, next: None, rest, lull, wanted: BTreeMap::new(), in_transfer: 0 }
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
@@ -74,6 +78,10 @@ impl Reviewer {
 
     /// Schedules a review after a change, if slots may be left.
     pub(super) fn schedule(&mut self, s: &Schedule) {
+        if s.now < self.lull {
+            let granted = s.table.leases().values().rev().take_while(|it| it.at == s.now);
+            self.lull = self.lull.min(s.now + pause_for(s.now, granted));
+        }
         if s.table.leases().is_empty() || s.ready() > 0 && s.table.claimants.idle().next().is_none()
         {
             self.wanted.clear();
@@ -82,7 +90,7 @@ impl Reviewer {
         }
         let at = match self.policy.is_eager(s.record.batch_thunks) {
             true => self.rest.max(s.now),
-            false => self.rest.max(s.now + REVIEW_INTERVAL),
+            false => self.rest.max(self.lull).max(s.now + REVIEW_INTERVAL),
         };
         self.next = Some(self.next.map_or(at, |next| next.min(at)));
     }
@@ -91,10 +99,7 @@ impl Reviewer {
     pub(super) fn review(&mut self, s: &mut Schedule, is_directed: bool) {
         let (mut outlooks, overview, steady) = self.outlooks(s);
         // Leases that have not started come first: a move wastes nothing.
-        outlooks.sort_by_cached_key(|it| {
-            let has_started = s.table.lease(it.lease).is_some_and(|it| it.started.is_some());
-            (has_started, Reverse((it.urgency, it.left)))
-        });
+        outlooks.sort_by_key(|it| (it.has_started, Reverse((it.urgency, it.left))));
         self.wanted.clear();
         self.in_transfer = 0;
         let mut copies = self.policy.copies_max(&overview).saturating_sub(overview.copies);
@@ -102,21 +107,20 @@ impl Reviewer {
         for mut outlook in outlooks {
             outlook.urgency = outlook.urgency.filter(|_| copies > 0);
             let Some(case) = Case::new(s, &*self.policy, &overview, &outlook) else { continue };
-            let best = case.best(is_directed && s.ready() > 0);
-            match best {
+            let wants_a_worker = case.wants_a_worker();
+            match case.best(wants_a_worker, is_directed && s.ready() > 0) {
                 Some((to, remedy)) => {
                     copies = copies.saturating_sub((remedy != Remedy::Move).into());
                     apply(s, &outlook, to, remedy);
                 }
-                None if case.wants_a_worker() => {
-                    *self.wanted.entry(case.task.class).or_default() += 1
-                }
+                None if wants_a_worker => *self.wanted.entry(case.task.class).or_default() += 1,
                 None => self.in_transfer += u32::from(case.wants_this_machine()),
             }
         }
         self.rest = s.now + REVIEW_PER_LEASE.saturating_mul(s.table.leases().len() as u64);
+        self.lull = s.now + pause_for(s.now, s.table.leases().values());
         let steady = if s.counts.leased > leased { Span::ZERO } else { steady };
-        self.next = Some(self.rest.max(s.now + steady.max(REVIEW_INTERVAL)));
+        self.next = Some(self.rest.max(self.lull).max(s.now + steady.max(REVIEW_INTERVAL)));
     }
 
     /// Returns the outlooks of the newest lease of each task, and the time for which they hold if nothing happens.
@@ -161,6 +165,7 @@ impl Reviewer {
             let urgency = urgency.filter(|_| may_try);
             outlooks.push(Outlook {
                 lease: lease.id,
+                has_started: lease.started.is_some(),
                 work,
                 left,
                 is_in_transfer,
@@ -171,6 +176,12 @@ impl Reviewer {
         }
         (outlooks, lateness.overview, steady)
     }
+}
+
+/// Returns a delay of remedies that costs none of these leases much. Workers that have claimed for a remedy outwait it.
+fn pause_for<'a>(now: Time, leases: impl Iterator<Item = &'a ActiveLease>) -> Span {
+    let pauses = leases.map(|it| it.expected.max(now - it.at) / REVIEW_DIVISOR);
+    pauses.fold(limits::CLAIM_LINGER / 3, Span::min)
 }
 
 /// One lease, for a comparison with idle slots.
@@ -197,9 +208,9 @@ impl<'a> Case<'a> {
     }
 
     /// Returns the idle claimant that helps most. With `is_own_only`, that can only be this machine.
-    fn best(&self, is_own_only: bool) -> Option<(ClaimantId, Remedy)> {
+    fn best(&self, wants_a_worker: bool, is_own_only: bool) -> Option<(ClaimantId, Remedy)> {
         let (s, task) = (self.e.s, self.task);
-        let wants_any = self.wants_a_worker() || self.outlook.is_in_transfer;
+        let wants_any = wants_a_worker || self.outlook.is_in_transfer;
         let may_help = |it: &&Claimant| !is_own_only && (wants_any || self.is_outpaced_by(it));
         let workers = s.table.claimants.idle().filter(|it| !it.is_own()).take_while(may_help);
         // The result of a new volunteer needs a second run, so it is the last resort.
@@ -339,7 +350,7 @@ impl<'a> Case<'a> {
 fn apply(s: &mut Schedule, outlook: &Outlook, to: ClaimantId, remedy: Remedy) {
     let lease = outlook.lease;
     let Some((old, task, _)) = s.table.parties(lease) else { return };
-    let (run, name, has_started) = (task.run, task.name, old.started.is_some());
+    let (run, name) = (task.run, task.name);
     let is_recalled = outlook.is_in_transfer && to == ClaimantId::Own;
     let overdue = is_recalled.then(|| (s.now - old.ended.unwrap_or(old.at)).saturating_mul(2));
     let trial = match remedy {
@@ -351,7 +362,7 @@ fn apply(s: &mut Schedule, outlook: &Outlook, to: ClaimantId, remedy: Remedy) {
         task.transfers_min = overdue;
     }
     if remedy == Remedy::Move {
-        if has_started {
+        if outlook.has_started {
             s.cancel(lease)
         } else {
             s.revoke(lease);

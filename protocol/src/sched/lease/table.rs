@@ -51,13 +51,19 @@ impl LeaseTable {
 
     /// Returns a lease with its task and its claimant, unless that has left.
     pub(super) fn parties(&self, id: LeaseId) -> Option<(&ActiveLease, &Task, &Claimant)> {
-        let lease = self.lease(id)?;
+        self.parties_of(self.lease(id)?)
+    }
+
+    fn parties_of<'a>(
+        &'a self,
+        lease: &'a ActiveLease,
+    ) -> Option<(&'a ActiveLease, &'a Task, &'a Claimant)> {
         Some((lease, self.task(lease.run)?, self.claimants.get(lease.claimant)?))
     }
 
     /// Returns the [parties](Self::parties) of all leases, the oldest first.
     pub(super) fn all_parties(&self) -> impl Iterator<Item = (&ActiveLease, &Task, &Claimant)> {
-        self.leases.keys().filter_map(|id| self.parties(*id))
+        self.leases.values().filter_map(|lease| self.parties_of(lease))
     }
 
     /// Returns the leases of a run, the oldest first.
@@ -141,7 +147,8 @@ impl LeaseTable {
         task.leases.push(lease);
         self.queues.charge(task.session, time.saturating_mul(cores.into()), self.leases.len() + 1);
         self.queues.remove(task.class, task.queue_position, task.session);
-        self.leases.insert(lease, ActiveLease::new(now, lease, run, claimant, cores));
+        let granted = ActiveLease::new(now, lease, run, claimant, cores);
+        self.leases.insert(lease, ActiveLease { expected: time, ..granted });
         Some(cores)
     }
 

@@ -108,6 +108,8 @@ pub(super) struct ActiveLease {
     /// Ticket of the claimant, if it is a volunteer.
     pub(super) cohort: Option<Cohort>,
     pub(super) at: Time,
+    /// Run time that was expected then.
+    pub(super) expected: Span,
     pub(super) started: Option<Time>,
     /// Time since which the worker has no core for it.
     pub(super) starved_since: Option<Time>,
@@ -139,6 +141,7 @@ impl ActiveLease {
             cores,
             cohort: to.cohort,
             at: now,
+            expected: Span::ZERO,
             started: to.is_own().then_some(now),
             starved_since: None,
             starved: Span::ZERO,

@@ -46,6 +46,10 @@ pub(super) const REVIEW_INTERVAL: Span = Span::from_ms(60);
 /// Further time between two reviews for each lease. It bounds their share of the CPU.
 pub(super) const REVIEW_PER_LEASE: Span = Span::from_us(100);
 
+/// Part of the shortest run for which reviews pause, as a divisor. It bounds their number for each run, however many
+/// events there are.
+pub(super) const REVIEW_DIVISOR: u64 = 256;
+
 /// Part of a run's length after which it is reviewed again, and for which a trial of it may always last, as a divisor.
 pub(super) const PATIENCE_DIVISOR: u64 = 32;
 

@@ -3,6 +3,7 @@
 use super::*;
 use crate::sched::estimate::Kind;
 use crate::sched::history::Step;
+use crate::sched::lease::tuning::REVIEW_INTERVAL;
 use crate::wire::claim::{Progress, progress_mark};
 
 /// Returns a machine that remembers these steps with their seconds here, and workers with these speeds in percent.
@@ -201,4 +202,18 @@ fn a_volunteer_is_believed_to_be_slower_than_this_machine_but_not_faster() {
         bench.leases.schedule.record.record_claim(&volunteer);
         assert_eq!(bench.leases.history().speed(Some(peer(1))).permille(), believed);
     }
+}
+
+#[test]
+fn reviews_of_long_runs_pause_until_a_short_run_begins_and_never_outlast_an_idle_claim() {
+    let mut bench = remembering(&[("a.o", 1), ("long.o", 3600)], &[100]);
+    bench.open(1, 2, 0).pass(limits::CLAIM_SPREAD).ready("long.o");
+    let (long, _) = bench.one();
+    bench.receive(1, FromWorker::Started(long)).pass(REVIEW_INTERVAL);
+    let next_review = |bench: &Bench| bench.leases.reviewer.next_deadline().unwrap() - bench.now;
+    let pause = next_review(bench.open(2, 1, 0));
+    assert!(pause > REVIEW_INTERVAL && pause < limits::CLAIM_LINGER / 2, "{pause:?}");
+    bench.pass(limits::CLAIM_SPREAD).ready("a.o");
+    bench.one();
+    assert_eq!(next_review(&bench), REVIEW_INTERVAL);
 }
