@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 
 use super::marks::is_absence;
 use super::owners::Owners;
-use crate::times::{is_stable, time_of};
+use crate::times::{StatTime, is_stable, time_of};
 
 /// Files that Cargo locks in the directory of a profile. Releases before 1.100 have only the second.
 const LOCKS: [&str; 2] = [".cargo-build-lock", ".cargo-lock"];
@@ -44,11 +44,20 @@ pub(super) fn profiles_at(directory: &Path) -> impl Iterator<Item = PathBuf> {
 #[derive(Debug)]
 struct Survey {
     begun: SystemTime,
+    /// Change time of the file for which it was made. The clock of a file system may be ahead of ours.
+    cause: StatTime,
     /// Owners of the sources with absolute paths.
     owners: Owners,
     /// Sources whose paths are relative to the root of a workspace, and their owners for each root that was tried.
     relative: Vec<PathBuf>,
     by_root: HashMap<PathBuf, Owners>,
+}
+
+impl Survey {
+    /// Returns true if it has the parts of a file with this change time. Those were listed before it was written.
+    fn covers(&self, changed: StatTime) -> bool {
+        changed <= self.cause || is_stable(changed, changed, self.begun)
+    }
 }
 
 /// The profiles that this process has read from.
@@ -68,12 +77,8 @@ impl Profiles {
         writes.insert(file.to_owned(), SystemTime::now());
     }
 
-    /// Returns true if an unwatched program may have written a file since a time.
-    fn is_new(&self, file: &Path, since: SystemTime) -> bool {
-        let Ok(found) = file.symlink_metadata() else { return false };
-        let changed = (found.ctime(), found.ctime_nsec());
-        !is_stable(changed, changed, since)
-            && self.writes.lock().get(file).is_none_or(|at| *at + WRITE_TIME < time_of(changed))
+    fn is_announced(&self, file: &Path, changed: StatTime) -> bool {
+        self.writes.lock().get(file).is_some_and(|at| time_of(changed) <= *at + WRITE_TIME)
     }
 
     /// Returns the owners of a file by the sources of a profile. The workspace has one of `roots`.
@@ -88,9 +93,11 @@ impl Profiles {
             sources.iter().for_each(|it| _ = sum.add(&of_source(it)));
             sum
         };
+        let changed = file.symlink_metadata().map_or_default(|it| (it.ctime(), it.ctime_nsec()));
         let mut surveys = self.surveys.lock();
-        // The parts of a file were listed before it was written.
-        if surveys.get(profile).is_some_and(|it| self.is_new(file, it.begun)) {
+        if surveys.get(profile).is_some_and(|it| !it.covers(changed))
+            && !self.is_announced(file, changed)
+        {
             surveys.remove(profile);
         }
         let survey = surveys.entry(profile.to_owned()).or_insert_with(|| {
@@ -98,7 +105,7 @@ impl Profiles {
             let (absolute, relative) =
                 sources.iter().flatten().cloned().partition(|it| it.is_absolute());
             let owners = sources.map_or_else(Owners::unknown, |_| of_all(absolute));
-            Survey { begun, owners, relative, by_root: HashMap::new() }
+            Survey { begun, cause: changed, owners, relative, by_root: HashMap::new() }
         });
         let mut owners = survey.owners.clone();
         for root in roots {
@@ -223,6 +230,29 @@ mod tests {
             sources_in(&top.path().join("debug")),
             Some(paths[2..].iter().cloned().collect())
         );
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_download_is_a_path_that_the_kernel_resolves_within_the_registry(
+            path in r"((a|a|\.|\.\.|)/){0,4}a"
+        ) {
+            let top = tempfile::tempdir().unwrap();
+            let registry = top.path().canonicalize().unwrap().join("a/a/registry/src");
+            write(&registry.with_file_name("CACHEDIR.TAG"), "");
+            fs::create_dir_all(registry.join("a/a/a/a/a")).unwrap();
+            let path = format!("{}/{path}", registry.display());
+            let is_within = fs::canonicalize(&path).is_ok_and(|it| it.starts_with(&registry));
+            assert_eq!(is_download(&path, &mut HashMap::new()), is_within, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_survey_covers_its_own_file_also_if_that_is_from_the_future() {
+        let (owners, relative, by_root) = Default::default();
+        let begun = time_of((100, 1));
+        let survey = Survey { begun, cause: (500, 1), owners, relative, by_root };
+        assert_eq!([(50, 1), (500, 1), (500, 2)].map(|it| survey.covers(it)), [true, true, false]);
     }
 
     #[test]
