@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mesh_events::{LocalCause, ReturnCause};
@@ -17,7 +17,7 @@ use super::elapsed::Parts;
 use super::idle::SlotTimes;
 use super::saving::{Alone, saving_text};
 use crate::commands::counted;
-use crate::ui::escaped;
+use crate::ui::{command_line, escaped, is_source};
 
 /// Maximum number of tools that are counted.
 const TOOLS_KEPT: usize = 100;
@@ -44,6 +44,14 @@ impl LocalCall {
     /// Returns the reason without what the tool has printed.
     pub(crate) fn kind(&self) -> &str {
         if self.cause == LocalCause::SandboxFailed { SANDBOX_FAILED } else { &self.reason }
+    }
+
+    /// Returns the name of its tool, with its source or else its output.
+    pub(crate) fn subject(&self) -> String {
+        let tool = self.argv.first().and_then(|word| word.rsplit('/').next());
+        let source = self.argv.iter().rfind(|word| is_source(Path::new(word)));
+        let file = source.or_else(|| self.argv.iter().skip_while(|word| *word != "-o").nth(1));
+        command_line(tool.into_iter().chain(file.map(String::as_str)))
     }
 }
 
@@ -344,7 +352,12 @@ impl Summary {
                 1 => format!("local: {reason}: {}", call.argv.join(" ")),
                 _ => format!("{count} local: {reason}"),
             };
-            if line.chars().count() > REASON_COLUMNS {
+            let is_long = |line: &str| line.chars().count() > REASON_COLUMNS;
+            let subject = Some(call.subject()).filter(|it| count == 1 && it.contains(' '));
+            if let Some(subject) = subject.filter(|_| is_long(&line)) {
+                line = format!("local: {reason}: {subject}");
+            }
+            if is_long(&line) {
                 line = line.chars().take(REASON_COLUMNS - 1).chain(['…']).collect();
             }
             escaped(&line)
@@ -471,6 +484,10 @@ mod tests {
         let lines = summary.local_reasons();
         assert_eq!((lines.len(), lines[1].chars().count()), (4, REASON_COLUMNS));
         assert_eq!(lines[3], "2 more reasons for local calls: see `mesh stats`");
+        let mut edited = call("src/main.rs", "an edit");
+        edited.argv[0] = format!("/{}/rustc", "long".repeat(30));
+        summary.calls = vec![edited];
+        assert_eq!(summary.local_reasons(), ["local: an edit: rustc src/main.rs"]);
         let one = Summary { thunks: 1, executed: 1, ..Summary::default() };
         assert_eq!(one.to_string(), "1 thunk, 1 run, 0 reused, 0 local, 0.0 s");
     }

@@ -11,14 +11,13 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io::{self, IsTerminal};
-use std::path::Path;
 
 use mesh_events::LocalCause;
 
 use crate::commands::counted;
 use crate::commands::members::{self, Names};
 use crate::record::summary::{Counts, LocalCall, Summary, Unit};
-use crate::ui::{command_line, escaped, is_source, with_file_names};
+use crate::ui::{escaped, with_file_names};
 
 /// Maximum number of reasons why steps were not cacheable: on a terminal, and in the log of a build.
 const REASONS_SHOWN: usize = 3;
@@ -191,7 +190,7 @@ impl<'a> Closing<'a> {
         let mut lines =
             Vec::from_iter(reasons.iter().take(limit).map(|(reason, (count, call))| {
                 let others = if *count > 1 { ", …" } else { "" };
-                let line = format!("{count} not cacheable ({}{others}): {reason}", subject(call));
+                let line = format!("{count} not cacheable ({}{others}): {reason}", call.subject());
                 escaped(&with_file_names(&line, REASON_COLUMNS))
             }));
         if reasons.len() > limit {
@@ -208,14 +207,6 @@ impl<'a> Closing<'a> {
         let advice = self.summary.path_advice().map_or_default(|it| format!("; {it}"));
         Some(format!("{} cacheable only at this path{advice}", counted(all, "step")))
     }
-}
-
-/// Returns the name of a call's tool, with its source or else its output.
-fn subject(LocalCall { argv, .. }: &LocalCall) -> String {
-    let tool = argv.first().and_then(|word| word.rsplit('/').next());
-    let source = argv.iter().rfind(|word| is_source(Path::new(word)));
-    let file = source.or_else(|| argv.iter().skip_while(|word| *word != "-o").nth(1));
-    command_line(tool.into_iter().chain(file.map(String::as_str)))
 }
 
 /// Formats a time roughly: `19 s`, `12 min`.
