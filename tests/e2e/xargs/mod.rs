@@ -3,4 +3,5 @@
 mod basics;
 mod command_lines;
 mod gnu_compatibility;
+mod job_log;
 mod second_copy;

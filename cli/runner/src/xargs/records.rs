@@ -66,12 +66,16 @@ impl JobLog {
             Ok(end) => (end.code, 0),
             Err(_) => (u8::MAX, 0),
         };
-        let started = job.started.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+        // A command for another member has also waited for a slot there.
+        let remote = job.end.as_ref().ok().filter(|end| job.member.is_some() && !end.is_reused);
+        let time = remote.map_or(job.time, |end| end.remote_time.min(job.time));
+        let started = job.started + (job.time - time);
+        let started = started.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         let line = format!(
             "{}\t{}\t{started:.3}\t{:10.3}\t0\t0\t{code}\t{signal}\t{}\n",
             job.task.tag.numbers.command,
             job.member.as_deref().unwrap_or(":"),
-            job.time.as_secs_f64(),
+            time.as_secs_f64(),
             line_of(&job.task.command.words).to_string_lossy().replace('\n', " "),
         );
         self.file.write_all(line.as_bytes()).map_err(BuildError::io(&self.path))
