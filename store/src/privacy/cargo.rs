@@ -2,7 +2,8 @@
 //!
 //! A file that a plain Cargo has built has no mark. Its dependency file lacks the crates that were linked into it and
 //! the macros that have run, and the output of a build script has none. All of those were built in the same directory,
-//! so each file there belongs to the owners of all sources that are listed there.
+//! so each file there belongs to the owners of all sources that are listed there. So does each step that writes there,
+//! because its options and variables may come from a build script.
 
 use std::collections::{BTreeSet, HashMap};
 use std::os::unix::fs::MetadataExt;
@@ -32,12 +33,18 @@ pub fn is_cargo_profile(directory: &Path) -> bool {
     LOCKS.iter().any(|name| directory.join(name).exists())
 }
 
-/// Returns the profiles whose crates can have contributed to the files of a directory, if it is one itself. With
-/// `--target`, macros and build scripts are in that of the host.
-pub(super) fn profiles_at(directory: &Path) -> impl Iterator<Item = PathBuf> {
-    let of_host = || Some(directory.parent()?.parent()?.join(directory.file_name()?));
-    let both = [Some(directory.to_owned()), of_host()].into_iter().flatten();
-    both.take_while(|it| is_cargo_profile(it))
+/// Returns the profiles whose crates can have contributed to the files of a directory that Cargo has made.
+pub(super) fn profiles_at(directory: &Path) -> Vec<PathBuf> {
+    let places = match (directory.parent(), directory.file_name()) {
+        // With `--target`, macros and build scripts are in the profile of the host.
+        (Some(top), Some(name)) if is_cargo_profile(directory) => {
+            vec![directory.to_owned(), top.with_file_name(name)]
+        }
+        // The pages of rustdoc contain the sources.
+        (Some(top), Some(name)) if name == "doc" => vec![top.join("debug"), top.join("release")],
+        _ => Vec::new(),
+    };
+    places.into_iter().filter(|it| is_cargo_profile(it)).collect()
 }
 
 /// The listed sources of one profile.
@@ -65,11 +72,14 @@ impl Survey {
 pub(super) struct Profiles {
     surveys: Mutex<HashMap<PathBuf, Survey>>,
     writes: Mutex<HashMap<PathBuf, SystemTime>>,
+    /// Owners of those writes, by profile. They renew no survey.
+    written: Mutex<HashMap<PathBuf, Owners>>,
 }
 
 impl Profiles {
-    /// Records that a file in a profile is about to be written, and gets its owners by a mark.
-    pub(super) fn announce_write(&self, file: &Path) {
+    /// Records that a file in a profile is about to get data of these owners.
+    pub(super) fn announce_write(&self, (profile, file): (&Path, &Path), owners: &Owners) {
+        self.written.lock().entry(profile.to_owned()).or_default().add(owners);
         let mut writes = self.writes.lock();
         if writes.len() >= WRITES_MAX {
             writes.clear();
@@ -107,7 +117,8 @@ impl Profiles {
             let owners = sources.map_or_else(Owners::unknown, |_| of_all(absolute));
             Survey { begun, cause: changed, owners, relative, by_root: HashMap::new() }
         });
-        let mut owners = survey.owners.clone();
+        let mut owners = self.written.lock().get(profile).cloned().unwrap_or_default();
+        owners.add(&survey.owners);
         for root in roots {
             owners.add(survey.by_root.entry(root.clone()).or_insert_with(|| {
                 let paths = survey.relative.iter().map(|it| root.join(it));
@@ -263,9 +274,11 @@ mod tests {
         assert_eq!(owners(&plain), Owners::default());
         write(&profile.path().join("deps/p-1.d"), "p: /p/lib.rs\n");
         write(&watched, "");
-        profiles.announce_write(&watched);
-        assert_eq!(owners(&watched), Owners::default());
+        let mut expected = named("/q".as_ref());
+        profiles.announce_write((profile.path(), &watched), &expected);
+        assert_eq!(owners(&watched), expected);
         write(&plain, "");
-        assert_eq!(owners(&plain), named("/p/lib.rs".as_ref()));
+        expected.add(&named("/p/lib.rs".as_ref()));
+        assert_eq!(owners(&plain), expected);
     }
 }

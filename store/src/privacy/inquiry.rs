@@ -163,9 +163,21 @@ impl Inquiry {
     pub(super) fn add_file(&mut self, path: &Path, owners: &mut Owners) {
         let around = self.add_directory(path.parent().unwrap_or(path), owners);
         owners.add(&around.marked(&self.privacy.0.marks, path));
+        self.add_profiles(&around, path, owners);
+    }
+
+    /// Adds the owners that a step gets from the place of an output.
+    pub(super) fn add_output(&mut self, path: &Path, owners: &mut Owners) {
+        let path = self.real(path);
+        let around = self.add_directory(path.parent().unwrap_or(&path), &mut Owners::default());
+        // An earlier file at that path does not matter.
+        self.add_profiles(&around, Path::new(""), owners);
+    }
+
+    fn add_profiles(&mut self, around: &Directory, file: &Path, owners: &mut Owners) {
         // A list also names generated sources, which are among the products.
         if !std::mem::replace(&mut self.is_in_list, true) {
-            around.profiles.iter().for_each(|it| _ = owners.add(&self.of_product(it, path)));
+            around.profiles.iter().for_each(|it| _ = owners.add(&self.of_product(it, file)));
             self.is_in_list = false;
         }
     }
@@ -177,7 +189,16 @@ impl Inquiry {
             roots_around(known.chain([profile, &self.work])).into()
         }));
         let privacy = self.privacy.clone();
-        privacy.0.profiles.owners((profile, file), &roots, |source| self.of_path(source))
+        privacy.0.profiles.owners((profile, file), &roots, |source| self.of_listed(source))
+    }
+
+    /// Returns the owners of a source that may be gone, also with its project.
+    fn of_listed(&mut self, source: &Path) -> Owners {
+        let (mut owners, source) = (self.of_path(source), self.real(source));
+        let gone = source.ancestors().skip(1).take_while(|it| !it.exists());
+        let is_known = |it: &&Path| self.privacy.0.marks.of_project(it).is_symlink();
+        gone.filter(is_known).for_each(|it| owners.add_directory(it));
+        owners
     }
 
     /// Returns the path without links, which need not exist. Adds the owners of the links on the way.
@@ -314,8 +335,8 @@ impl Inquiry {
         let (file, mut implied) = (self.real(file), Owners::default());
         let Some(parent) = file.parent() else { return };
         let around = self.add_directory(parent, &mut implied);
-        if !around.profiles.is_empty() {
-            self.privacy.0.profiles.announce_write(&file);
+        for profile in &around.profiles {
+            self.privacy.0.profiles.announce_write((profile, &file), owners);
         }
         let mut added = owners.clone();
         added.0.retain(|root, _| !implied.0.contains_key(root));

@@ -92,6 +92,9 @@ impl Store {
         inquiry.set_work(directory);
         inquiry.add_directory(directory, &mut owners);
         spec.symlinks.keys().for_each(|it| inquiry.add_file(it.as_str().as_ref(), &mut owners));
+        for output in spec.outputs.values() {
+            inquiry.add_output(output.path.as_str().as_ref(), &mut owners);
+        }
         let mut trees = Vec::new();
         for (path, input) in &spec.inputs {
             match (&input.source, input.mode) {
