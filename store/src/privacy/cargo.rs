@@ -5,11 +5,12 @@
 //! so each file there belongs to the owners of all sources that are listed there. So does each step that writes there,
 //! because its options and variables may come from a build script.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use mesh_protocol::name::Digest;
 use parking_lot::Mutex;
 
 use super::marks::is_absence;
@@ -25,8 +26,8 @@ const LIST_BYTES_MAX: u64 = 64 << 20;
 /// Time after the announcement of a write in which a change of the file counts as that write.
 const WRITE_TIME: Duration = Duration::from_secs(1);
 
-/// Maximum number of announced writes that stay in memory.
-const WRITES_MAX: usize = 100_000;
+/// Maximum number of announced writes, and of builds, that stay in memory.
+const KNOWN_MAX: usize = 100_000;
 
 /// Returns true for a directory such as `target/debug`.
 pub fn is_cargo_profile(directory: &Path) -> bool {
@@ -74,14 +75,27 @@ pub(super) struct Profiles {
     writes: Mutex<HashMap<PathBuf, SystemTime>>,
     /// Owners of those writes, by profile. They renew no survey.
     written: Mutex<HashMap<PathBuf, Owners>>,
+    builds: Mutex<HashSet<Digest>>,
 }
 
 impl Profiles {
+    /// Drops the surveys at the first call of a build, or if that is unknown. Cargo locks a profile only while it runs,
+    /// so others may have written there since the last one, and settings may have changed.
+    pub(super) fn enter_build(&self, build: Option<Digest>) {
+        let mut builds = self.builds.lock();
+        if builds.len() >= KNOWN_MAX {
+            builds.clear();
+        }
+        if build.is_none_or(|it| builds.insert(it)) {
+            self.surveys.lock().clear();
+        }
+    }
+
     /// Records that a file in a profile is about to get data of these owners.
     pub(super) fn announce_write(&self, (profile, file): (&Path, &Path), owners: &Owners) {
         self.written.lock().entry(profile.to_owned()).or_default().add(owners);
         let mut writes = self.writes.lock();
-        if writes.len() >= WRITES_MAX {
+        if writes.len() >= KNOWN_MAX {
             writes.clear();
         }
         writes.insert(file.to_owned(), SystemTime::now());
@@ -159,14 +173,25 @@ fn sources_in(profile: &Path) -> Option<BTreeSet<PathBuf>> {
     Some(sources)
 }
 
-/// Returns the dependency files of a profile. Cargo 1.100 has those of crates in `build/PACKAGE/HASH/out`, and earlier
-/// releases in `deps` and `build/PACKAGE-HASH`.
+/// Returns the dependency files of a profile, also those of the compilers that build scripts have run.
 fn lists_in(profile: &Path) -> Vec<PathBuf> {
-    let entries = |it: PathBuf| it.read_dir().into_iter().flatten().flatten().map(|it| it.path());
-    let top = ["", "deps", "examples"].into_iter().flat_map(|it| entries(profile.join(it)));
-    let units = entries(profile.join("build")).flat_map(entries);
-    let built = units.flat_map(|it| entries(it.join("out")).chain([it]));
-    top.chain(built).filter(|it| it.extension().is_some_and(|it| it == "d")).collect()
+    let (mut lists, mut left) = (Vec::new(), vec![profile.to_owned()]);
+    while let Some(directory) = left.pop() {
+        for entry in directory.read_dir().into_iter().flatten().flatten() {
+            let path = entry.path();
+            // Cargo's own directories may be links to another disk. Deeper links may form a cycle.
+            let is_searched = match directory == profile {
+                true => entry.file_name() != "incremental" && path.is_dir(),
+                false => entry.file_type().is_ok_and(|it| it.is_dir()),
+            };
+            if is_searched {
+                left.push(path);
+            } else if path.extension().is_some_and(|it| it == "d") {
+                lists.push(path);
+            }
+        }
+    }
+    lists
 }
 
 /// A project may be named `registry` too, but Cargo marks its own as a cache.
@@ -203,12 +228,13 @@ mod tests {
     fn the_lists_of_all_crates_are_found_in_both_layouts_of_cargo() {
         for lists in [
             ["a.d", "build/b-3/script-3.d", "deps/b-2.d", "examples/c-4.d"],
-            ["a.d", "build/b/2/out/b-2.d", "build/run/3/out/script.d", "examples/c.d"],
+            ["a.d", "build/b/2/out/b-2.d", "build/run/3/out/x/y/z.o.d", "examples/c.d"],
         ] {
             let profile = tempfile::tempdir().unwrap();
             let lists = lists.map(|it| profile.path().join(it));
             lists.iter().for_each(|it| write(it, ""));
             write(&profile.path().join("incremental/a/b.d"), "");
+            std::os::unix::fs::symlink("..", profile.path().join("build/up")).unwrap();
             assert_eq!(BTreeSet::from_iter(lists_in(profile.path())), lists.into());
         }
     }
@@ -255,6 +281,27 @@ mod tests {
             let path = format!("{}/{path}", registry.display());
             let is_within = fs::canonicalize(&path).is_ok_and(|it| it.starts_with(&registry));
             assert_eq!(is_download(&path, &mut HashMap::new()), is_within, "{path}");
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn kept_surveys_give_the_owners_of_fresh_ones(
+            builds in proptest::collection::vec((0..4u8, 0..4u8, 0..4usize), 1..6)
+        ) {
+            let (kept, profile) = (Profiles::default(), tempfile::tempdir().unwrap());
+            for (number, (list, source, calls)) in builds.into_iter().enumerate() {
+                write(&profile.path().join(format!("deps/{list}.d")), &format!("a: /{source} {source}\n"));
+                // The settings of each build give a source other owners.
+                let of_source = |it: &Path| named(&it.join(number.to_string()));
+                let owners = |it: &Profiles| {
+                    it.owners((profile.path(), "".as_ref()), &[profile.path().into()], of_source)
+                };
+                for _ in 0..calls {
+                    kept.enter_build(Some(Digest::of(&number.to_le_bytes())));
+                    assert_eq!(owners(&kept), owners(&Profiles::default()));
+                }
+            }
         }
     }
 

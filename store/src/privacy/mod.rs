@@ -126,6 +126,12 @@ impl Privacy {
         process::name_of(pid).into_iter().for_each(|it| self.mark_object(it, owners));
     }
 
+    /// Notes the caller of a service, which outlasts the builds that it serves.
+    #[doc(hidden)]
+    pub fn meet_caller(&self, pid: u32) {
+        self.0.profiles.enter_build(process::name_of_parent(pid));
+    }
+
     /// Returns true if other members may learn that this machine has an object.
     pub fn may_announce(&self, name: Digest) -> bool {
         !self.inquiry().restriction(&self.of_object(name)).is_local()

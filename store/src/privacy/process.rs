@@ -34,10 +34,21 @@ pub fn absorb(path: &Path) {
     ABSORBED.lock().extend(std::path::absolute(path));
 }
 
-/// Returns the name for the mark of a process. With its start, field 22 of proc_pid_stat(5), no later one has it.
+/// Returns the name for the mark of a process. With its start time, no later one has it.
 pub(super) fn name_of(pid: u32) -> Option<Digest> {
+    const START: usize = 22;
+    Some(Digest::of(format!("process {pid} {}", field_of(pid, START)?).as_bytes()))
+}
+
+/// Returns the same for the parent of a process.
+pub(super) fn name_of_parent(pid: u32) -> Option<Digest> {
+    const PARENT: usize = 4;
+    name_of(field_of(pid, PARENT)?.parse().ok()?)
+}
+
+/// Returns a field of proc_pid_stat(5) from the third on.
+fn field_of(pid: u32, number: usize) -> Option<String> {
     let status = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
     let status = String::from_utf8_lossy(&status);
-    let start = status.rsplit_once(") ")?.1.split(' ').nth(19)?;
-    Some(Digest::of(format!("process {pid} {start}").as_bytes()))
+    Some(status.rsplit_once(") ")?.1.split(' ').nth(number - 3)?.to_owned())
 }

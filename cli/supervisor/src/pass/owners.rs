@@ -44,6 +44,9 @@ impl Pass {
 
     /// Returns the owners of what a call has besides the inputs of its thunk.
     pub(super) fn owners_of_call(&self, inquiry: &mut Inquiry, call: &Call, pid: Pid) -> Owners {
+        if self.context.is_service {
+            self.context.store.privacy().meet_caller(pid);
+        }
         let directory = &call.working_directory;
         let mut owners =
             inquiry.of_work_in(directory, call.environment.get("PWD").map(AsRef::as_ref));
