@@ -89,6 +89,8 @@ fn records_are_found_after_a_third_of_twelve_members_was_killed() {
 
 #[test]
 fn a_thousand_records_are_found_after_a_third_of_sixty_members_was_killed() {
+    // Without optimisation, 60 nodes overload two cores until their connections time out.
+    mesh_tests::use_optimised_binary();
     all_are_found(60, 8, 10, 50);
 }
 
