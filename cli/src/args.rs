@@ -315,6 +315,9 @@ pub(crate) enum Command {
     /// Print the values and the files that must not leave this machine, as JSON for the Python package
     #[command(hide = true)]
     Withheld(WithheldArgs),
+    /// Read command lines as JSON from the Python package, and print which are calls of repeatable tools
+    #[command(hide = true)]
+    Repeatable,
     /// Explain the last build, or why a step ran or was not cacheable
     ///
     /// Without arguments, mesh lists why the steps of the last build ran, and where its time went.

@@ -164,6 +164,7 @@ fn dispatch(command: Command) -> Result<u8, CliError> {
         Command::Attach(args) => return submissions::result::attach(&args),
         Command::Result(args) => return submissions::result::result(&args),
         Command::Cancel(args) => submissions::cancel(&args),
+        Command::Repeatable => commands::run_guards::print_repeatable(),
         Command::Withheld(args) => commands::withheld::run(&args),
         Command::Put(args) => with_store(|store| commands::put::run(store, &args)),
         Command::Get(args) => with_store(|store| commands::get::run(store, &args)),

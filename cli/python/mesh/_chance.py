@@ -78,8 +78,8 @@ class Chance:
         #: Something may have used chance or the clock, with or without an effect.
         self.is_in_doubt = False
         self.has_temporary_names = False
-        #: The probe does not see what another program does.
-        self.has_started_program = False
+        #: The programs that were started, each with its arguments. The probe does not see what they do.
+        self.started: list[tuple[str, ...]] = []
         #: Generators behind functions such as `random.random`, by id. They get a new seed for each call.
         self.implicit: dict[int, Generator] = {}
         #: Other generators that exist before the calls, each of which would find them in the same state.
@@ -99,6 +99,7 @@ class Chance:
             setattr(time, name, self._dating(getattr(time, name), most))
         for name in (*TIMERS, *(f"{name}_ns" for name in TIMERS)):
             setattr(time, name, _Watched(getattr(time, name), lambda _: self._doubt()))
+        posix.times = os.times = _Watched(posix.times, lambda _: self._doubt())
         vars(_imp)["create_dynamic"] = _Watched(_imp.create_dynamic, _on_extension)
         for name, hook in self.hooks.items():
             # A file of `site-packages` may have imported it.
@@ -229,10 +230,12 @@ class Chance:
             self._draw()
         elif event == "exec":
             self._read(arguments[0])
-        elif event in ESCAPES:
+        elif event in ESCAPES or event == "open" and _shows_state(arguments[0]):
             self._doubt()
         elif event in STARTS and self._counts():
-            self.has_started_program = True
+            program, words = ("sh", ()) if event == "os.system" else arguments[:2]
+            # `os.exec` may get an open file.
+            self.started.append(tuple(os.fsdecode(it) if type(it) is not int else "" for it in (program, *words[1:])))
 
     def find_shared(self, objects: Sequence[Any]) -> None:
         """Finds the generators among the objects that exist before the calls."""
@@ -274,6 +277,12 @@ class Chance:
             return "drawn"
         has_date = self.has_date or self.has_date_word and "numpy" in sys.modules
         return "clock" if has_date else "unknown" if self.is_in_doubt or has_unwatched_code() else ""
+
+
+def _shows_state(file: Any) -> bool:
+    """Returns true for a file of the kernel that shows the state of the machine or of a process."""
+    parts = os.fsdecode(file).split("/") if isinstance(file, (str, bytes, os.PathLike)) else []
+    return parts[:2] in (["", "proc"], ["", "sys"]) and parts[3:4] not in (["cmdline"], ["environ"], ["exe"], ["fd"])
 
 
 def _has_date_word(item: Any) -> bool:

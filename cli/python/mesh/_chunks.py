@@ -80,7 +80,7 @@ class ChunkWriter:
         thunk: Dict[str, Any] = {**function.thunk, "inputs": inputs}
         if unique and may_stay:
             # An interpreter imports the modules of its first items.
-            offer = {_warm.OFFER: _program.name_of(dumps((self.session, modules)))}
+            offer = {_warm.OFFER: _program.name_of(dumps((self.session, modules))), _warm.NONCE: ""}
             thunk["function"] = {**thunk["function"], "environment": {**thunk["function"]["environment"], **offer}}
         return json.dumps(thunk)
 

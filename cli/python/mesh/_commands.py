@@ -36,8 +36,7 @@ def run(
         arguments += ["--input", path]
     for path in outputs:
         arguments += ["--output", path]
-    # Inputs and outputs say the same.
-    arguments += ["--repeatable"] * (memo == "always" and not {"--input", "--output"}.intersection(arguments))
+    arguments += ["--repeatable"] * (memo == "always")
     return subprocess.run([_program.program(), "run", "--quiet", *arguments, "--", *command], **options)
 
 

@@ -29,11 +29,11 @@ from . import _program, _worker, _xargs
 from ._chunks import ChunkWriter
 from ._delivery import Delivery
 from ._disclosure import with_advice
-from ._evidence import Sample, unconfirmed
 from ._function import Item, Memo, TravelFunction
 from ._jobs import of_jobs
 from ._needs import Needs
 from ._notes import notes
+from ._tools import judge_programs
 from ._values import Error
 
 #: Time that a chunk should take, in seconds.
@@ -97,7 +97,7 @@ class Call:
         self.origin, self.written = origin, written
         #: True if the call must not be answered by a thunk that has run before, or that runs for another call.
         self.is_unique = not memo
-        #: True once it is known that the call drew random numbers.
+        #: True once it is known that an equal call may have another result.
         self.has_drawn = False
         self.future: "Future[Any]" = Future()
         #: Number of times that the store lacked something that the call needs.
@@ -122,8 +122,6 @@ class Group:
         self.running = 0
         #: True if the calls draw random numbers, or are likely to.
         self.draws = False
-        #: Calls whose earlier results have no ground yet.
-        self.sample = Sample()
 
     def pace(self) -> Tuple[int, bool]:
         """Returns the size of the next chunk, and whether it is based on knowledge of the time that a call takes."""
@@ -267,7 +265,7 @@ class Engine:
     def _fail_all(self, error: BaseException) -> None:
         calls = [call for _, some, _ in self.chunks.values() for call in some]
         for group in self.groups.values():
-            calls += [*group.waiting, *group.alone, *group.needy, *group.sample.give_up()]
+            calls += [*group.waiting, *group.alone, *group.needy]
         self.chunks.clear()
         self.groups.clear()
         self._kill()
@@ -284,7 +282,7 @@ class Engine:
         for group in self.groups.values():
             group.waiting = deque(call for call in group.waiting if not call.future.cancelled())
             group.alone = deque(call for call in group.alone if not call.future.cancelled())
-        waits = any(group.waiting or group.alone or group.needy or group.sample.has_waiting() for group in self.groups.values())
+        waits = any(group.waiting or group.alone or group.needy for group in self.groups.values())
         if not waits and all(call.future.cancelled() for _, calls, _ in self.chunks.values() for call in calls):
             self.chunks.clear()
             self.groups.clear()
@@ -322,10 +320,7 @@ class Engine:
         keys = [call.item.key for call in calls]
         of_job, known = notes().take_results(of_jobs(function), keys), notes().results(function.key, keys)
         are_of_job = [of_job.pop(key, None) for key in keys]
-        first = notes().results(unconfirmed(function.key), keys)
-        places = [
-            it or (known.get(key) or first.get(key) if call.memo else None) for call, key, it in zip(calls, keys, are_of_job)
-        ]
+        places = [it or (known.get(key) if call.memo else None) for call, key, it in zip(calls, keys, are_of_job)]
         contents = _program.read([place[0] for place in places if place])
         results: Dict[str, Any] = {}
         for name, content in contents.items():
@@ -333,18 +328,18 @@ class Engine:
             # A package or a variable that was missing may be there by now.
             if not _importable(missing, function):
                 results[name] = outcomes
+        judge_programs(function.options, results.values())
         found = []
         kept: Dict[str, List[Optional[bytes]]] = {}
         for call, place, is_of_job in zip(calls, places, are_of_job):
             outcome = results[place[0]][place[1]] if place and place[0] in results else _worker.AGAIN
-            is_confirmed = call.item.key in known and not is_of_job
-            is_remembered = _is_remembered(call, outcome, is_confirmed)
+            is_remembered = _is_remembered(call, outcome)
             if place and is_of_job and is_remembered:
                 kept.setdefault(place[0], [None] * len(results[place[0]]))[place[1]] = call.item.key
             # The result of a job may also contain exceptions.
             if is_remembered or is_of_job and outcome[0][0] == "value":
                 found.append((call, outcome))
-            elif not (place and _is_remembered(call, outcome, True) and group.sample.holds_back(call, place, outcome)):
+            else:
                 group.waiting.append(call)
         for name, items in kept.items():
             notes().note_results(function.key, name, items)
@@ -372,9 +367,6 @@ class Engine:
             calls = [call for call in calls if not call.future.cancelled()]
             if calls:
                 self._try_chunk(group, calls)
-        if not group.running and (rest := group.sample.give_up()):
-            group.waiting.extend(rest)
-            return self._send(group)
         if not group.running:
             self.groups.pop(group.function.key, None)
 
@@ -412,10 +404,13 @@ class Engine:
         function, calls = xargs.chunks.pop(end.number)
         self._close_idle()
         reasons = [] if xargs.chunks or end.status else xargs.reasons(END_SECONDS)
+        is_undeclared = not xargs.chunks and "--repeatable" in xargs.messages
         for number, call in enumerate(calls):
             try:
                 while reasons:
                     warnings.warn(f"mesh ran a call that needs files on this machine: {reasons.pop()}")
+                if is_undeclared and call.memo is True:
+                    _warn_of_doubt(function)
                 if end.results is None:
                     is_late = end.seconds >= (function.options.timeout or math.inf)
                     raise Error(f"{call.item.label}: {'it timed out' if is_late else end.reason}")
@@ -559,6 +554,7 @@ class Engine:
             # This program has loaded the same modules, with its files. A command also shows all lookups.
             group.needy += calls
             return
+        judge_programs(group.function.options, [results])
         kinds = [outcome[0][0] for outcome in results]
         if not {"again", "aside"}.intersection(kinds):
             seconds = line["usage"]["wall_us"] / 1e6
@@ -567,16 +563,11 @@ class Engine:
         if "again" in kinds and not group.draws:
             group.draws = True
             notes().note(f"draws {key}", True)
-        pairs = list(zip(calls, results))
-        agreed = [kind not in ("again", "aside") and group.sample.agrees(key, *pair) for pair, kind in zip(pairs, kinds)]
-        keys = [call.item.key if _is_remembered(call, outcome, it) else None for (call, outcome), it in zip(pairs, agreed)]
-        firsts = [call.item.key if not it and _is_remembered(call, outcome, True) else None for (call, outcome), it in zip(pairs, keys)]
+        keys = [call.item.key if _is_remembered(call, outcome) else None for call, outcome in zip(calls, results)]
         self.has_unconfirmed |= "unconfirmed" in line
         # A note would outlast the withdrawal of the result.
         if succeeded and any(keys) and "unconfirmed" not in line:
             notes().note_results(key, name, keys)
-        if succeeded and any(firsts) and "unconfirmed" not in line:
-            notes().note_results(unconfirmed(key), name, firsts)
         staying = []
         for call, outcome, kind in zip(calls, results, kinds):
             if kind == "again":
@@ -587,8 +578,6 @@ class Engine:
                 staying.append(call)
             else:
                 self._settle_result(group, call, outcome)
-        for call, outcome in group.sample.take_vouched(key):
-            self._settle_result(group, call, outcome)
         if staying:
             self._start(group.function, staying)
 
@@ -599,7 +588,7 @@ class Engine:
             _warn_of(function.secret)
         # The next process begins with these modules.
         notes().note(f"modules {group.function.key}", sorted(modules))
-        waiting = [*calls, *group.waiting, *group.sample.give_up()]
+        waiting = [*calls, *group.waiting]
         group.waiting.clear()
         self._start(function, waiting)
 
@@ -627,7 +616,7 @@ class Engine:
         if call.future.cancelled():
             return
         result, call.streams, effects, drawn = found
-        call.has_drawn = drawn not in ("", "unknown")
+        call.has_drawn = bool(drawn) and not (drawn == "unknown" and call.memo == "always")
         try:
             delivery = Delivery(call.origin.directory, call.written)
             if is_of_thunk and Needs(group.function.environment, delivery).has_any(result, call.streams[0], effects):
@@ -641,6 +630,8 @@ class Engine:
                 _unprinted[call] = None
             if drawn == "shared":
                 warnings.warn(SHARED_GENERATOR)
+            if drawn == "unknown" and is_of_thunk and call.memo is True and result[0] == "value":
+                _warn_of_doubt(group.function)
             if problems and result[0] == "value":
                 _settle(call, error=Error(failure))
             elif result[0] == "value":
@@ -672,15 +663,19 @@ def _exit_finally(status: int) -> None:
     library.__cxa_atexit(library._exit, ctypes.c_void_p(status), None)
 
 
-def _is_remembered(call: Call, outcome: Any, is_confirmed: bool) -> bool:
-    """Returns whether an outcome may also answer a later call. `is_confirmed` says that second runs have agreed."""
+def _is_remembered(call: Call, outcome: Any) -> bool:
+    """Returns whether an outcome may also answer a later call."""
     result, _, _, drawn = outcome
-    has_ground = not drawn or call.memo == "always" or (drawn == "unknown" and is_confirmed)
-    return result[0] == "value" and bool(call.memo) and has_ground
+    return result[0] == "value" and bool(call.memo) and (not drawn or call.memo == "always")
 
 
 def _warn_of(secret: str) -> None:
     warnings.warn(f"mesh runs calls only on this machine, because {with_advice(secret)}")
+
+
+def _warn_of_doubt(function: TravelFunction) -> None:
+    name = getattr(function.function, "__qualname__", "a function")
+    warnings.warn(f'mesh does not reuse calls of {name}, which may use the clock or randomness; if not, pass cache="always"')
 
 
 def _importable(missing: Iterable[str], function: TravelFunction) -> List[str]:

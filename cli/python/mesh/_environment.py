@@ -271,7 +271,8 @@ def _without_detours(path: str) -> str:
     return os.path.join(os.path.realpath(directory), name) if ".." in path.split("/") else os.path.normpath(path)
 
 
-def _find_program(name: str) -> str:
+def find_program(name: str) -> str:
+    """Returns the path that a program has here and in the sandbox."""
     found = shutil.which(name)
     if not found:
         raise Error(f"the program {name} is not in PATH")
@@ -302,7 +303,7 @@ def prepare(modules: Set[str], local: Dict[str, LocalModule], programs: Sequence
     if local:
         trees[_worker.MODULES] = _modules(local)
         paths.update({f"{_worker.MODULES}/{target}": path for path, target in local.values()})
-    found = [_find_program(program) for program in sorted(set(programs))]
+    found = [find_program(program) for program in sorted(set(programs))]
     system.update(found, *(_libraries(program=program) for program in found))
     system = set(map(_without_detours, system))
     trees.update(_system(sorted(system)))

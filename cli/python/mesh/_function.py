@@ -16,7 +16,7 @@ import types
 import warnings
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Set, Tuple, Union
 
-from . import _changes, _disclosure, _effects, _environment, _lookups, _packages, _program, _surroundings, _worker
+from . import _changes, _disclosure, _effects, _environment, _lookups, _packages, _program, _settings, _surroundings, _worker
 from ._encoding import Decoder, Encoder, Policy, UnknownDefinition, dumps, line_at
 from ._notes import notes
 from ._thunk import written
@@ -118,8 +118,10 @@ class TravelPolicy(Policy):
 class TravelFunction:
     """A function with everything that it needs. `definitions` are functions and classes that its arguments need."""
 
-    def __init__(self, function: Any, options: Options, definitions: Sequence[Any] = (), modules: Iterable[str] = (), environments: Optional[Dict[Any, Any]] = None):
-        """`environments` are those that earlier functions needed, if they may be used again."""
+    def __init__(self, function: Any, options: Options, definitions: Sequence[Any] = (), modules: Iterable[str] = (), environments: Optional[Dict[Any, Any]] = None, settings: Optional[List[_settings.Setting]] = None):
+        """`environments` are those that earlier functions needed, if they may be used again. `settings` default to those
+        of this thread."""
+        self.settings = _settings.current() if settings is None else settings
         self.function, self.options, self.definitions = function, options, list(definitions)
         _packages.refresh()
         as_files: Set[str] = set()
@@ -159,7 +161,7 @@ class TravelFunction:
                 variables.update(_changes.variables(name, module.path, changed))
         self.modules = wanted | read
         self.policy, self.objects, self.codes = policy, encoder.objects, encoder.codes
-        self.content = dumps(node)
+        self.content = dumps([*node, _settings.among(self.settings, wanted | others)])
         self.environments = environments
         sources = [module.path for module in local.values()]
         origins = {code.co_filename for code in self.codes}
@@ -218,7 +220,7 @@ class TravelFunction:
         """Prepares the function again, with more modules, or because the store has lost its environment."""
         if is_lost:
             self.environments.clear()
-        new = TravelFunction(self.function, self.options, self.definitions, {*self.modules, *modules}, self.environments)
+        new = TravelFunction(self.function, self.options, self.definitions, {*self.modules, *modules}, self.environments, self.settings)
         return new.whole() if self.has_aside else new
 
     def can_provide(self, name: str) -> bool:

@@ -7,6 +7,9 @@ import os
 #: Variable with which a thunk offers to stay.
 OFFER = "MESH_WARM"
 
+#: Variable of a thunk whose result no other member needs.
+NONCE = "MESH_NONCE"
+
 #: Variable that an engine sets if it accepts that.
 PIPES = "MESH_QUERY_PIPES"
 
@@ -23,6 +26,7 @@ class Engine:
     def __init__(self) -> None:
         # Functions see the same variables, whether their interpreter stays or not.
         os.environ.pop(OFFER, None)
+        os.environ.pop(NONCE, None)
         self.pipes = [int(number) for number in os.environ.pop(PIPES, "").split(",") if number]
         self.files: dict[str, bytes] = {}
 

@@ -6,7 +6,8 @@ the same files. No call can therefore see what another one changed.
 Unless the run is unique, the results must depend on the function and the items alone, so that members can verify and
 reuse them. They contain no times and no paths of the machine. After a unique run, the process may stay for the next chunk.
 
-The outcome of a call consists of its result, what it printed, its effects on files, and how it depends on chance.
+The outcome of a call consists of its result, what it printed, its effects on files, and how it depends on chance: a
+verdict of the probe, or the command lines of the programs that it has started.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ UNIQUE = f"{_warm.RUN}/unique"
 #: File with the values of modules that do not travel. It exists only in runs on the machine of the caller.
 ASIDE = f"{ROOT}/aside"
 
-#: File that says that the caller needs no evidence for the reuse of results.
+#: File that says that the caller has declared all results reusable.
 DECLARED = f"{ROOT}/declared"
 #: Directory of large parts of items, which several calls may share.
 PARTS = f"{_warm.RUN}/parts"
@@ -261,10 +262,10 @@ class Function:
         return _stand_in.MeshStandIn(number)
 
     def load(self, content: bytes, modules: List[str]) -> None:
-        """Applies the caller's changes to its modules, decodes the function, and imports the modules of the items."""
+        """Applies the caller's changes to its modules and its settings, decodes the function, and imports what items need."""
         for module in ("mesh._calls", "mesh._commands"):
             sys.modules[module] = refusing(module)
-        decoder, (changes, rest) = self.decoder, pickle.loads(content)
+        decoder, (changes, rest, settings) = self.decoder, pickle.loads(content)
         changes = decoder.decode(changes)
         copies = set(map(id, decoder.objects))
         for path, value in changes:
@@ -290,6 +291,11 @@ class Function:
             if isinstance(item, (type, types.FunctionType)) and item.__module__ == "__main__":
                 setattr(sys.modules["__main__"], item.__qualname__, item)
         preload([*first, *((name, ()) for name in modules)])
+        for module, path, arguments, named in settings:
+            setter: Any = importlib.import_module(module)
+            for part in path.split("."):
+                setter = getattr(setter, part)
+            setter(*arguments, **named)
 
     def prepare_calls(self, streams: Streams, kind: Callable[[List[Any]], AnyFiles]) -> AnyFiles:
         """Prepares the loaded process for its copies, and returns its files as that `kind`."""
@@ -306,7 +312,7 @@ class Function:
         """Describes an exception of the function."""
         return chain(error, {id(code): number for number, code in enumerate(self.decoder.codes)})
 
-    def call(self, item: Any, seeds_shared: bool) -> Tuple[Any, str]:
+    def call(self, item: Any, seeds_shared: bool) -> Tuple[Any, Any]:
         """Returns the description of the result of a call, and how it depends on chance."""
         own, known = os.getpid(), self.decoder.objects
         try:
@@ -322,7 +328,7 @@ class Function:
             result = ("error", content, self.chain(error))
         if os.getpid() != own:
             os._exit(0)
-        return result, self.chance.end() or ("unknown" if self.chance.has_started_program else "")
+        return result, self.chance.end()
 
 
 def main() -> None:
@@ -405,6 +411,8 @@ def main() -> None:
         sys.addaudithook(on_event)
         watch.accesses = accesses = _lookups.Accesses()
         result, drawn = function.call(item, seeds_shared)
+        # Nobody watches the programs in this sandbox, so the caller judges their command lines.
+        drawn = drawn or tuple(dict.fromkeys(chance.started)) or ""
         watch.accesses = None
         files.flush()
         # Functions of C that reject a stand-in only name its type.
@@ -450,7 +458,7 @@ def main() -> None:
         seeds_shared = False
         for item in items:
             outcome = run(item, seeds_shared)
-            has_chance = outcome[3] and not (is_declared and outcome[3] == "unknown")
+            has_chance = outcome[3] in ("shared", "drawn", "clock") or (outcome[3] and not is_declared)
             # The name of a temporary file may differ between workers, which must agree on other runs.
             if not is_unique and (has_chance or any(effect[0] == "gone" for effect in outcome[2])):
                 return results + [AGAIN] * (len(items) - len(results))

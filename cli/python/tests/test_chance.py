@@ -11,16 +11,14 @@ from random import random as imported
 
 import mesh
 import pytest
-from mesh._engine import Engine
 
 SHARED = random.Random(1)
 
 
 def stamp(_=None):
     """Returns what differs in each run, unseen by the probe."""
-    # The time of a file advances in steps of some milliseconds; the status has random addresses too.
-    with open("/proc/self/stat") as status:
-        return os.stat("/proc/self").st_mtime_ns, status.read()
+    # The time of a file advances in steps of some milliseconds, and addresses are random.
+    return os.stat("/proc/self").st_mtime_ns, os.getpid(), id([])
 
 
 def twice(function, **options):
@@ -146,18 +144,37 @@ def test_the_clock_and_other_programs_are_not_repeated(function):
     assert len(set(runs)) == 6
 
 
-def test_second_runs_of_a_sample_speak_for_calls_that_the_probe_cannot_see(monkeypatch):
-    def slow(number):
-        time.monotonic()
-        return number * 2
+@pytest.mark.parametrize("ask", [lambda: time.monotonic(), lambda: os.times(), lambda: open("/proc/self/stat").close()])
+def test_equal_runs_prove_nothing_about_calls_that_the_probe_cannot_judge(ask):
+    def timed(_):
+        ask()
+        return stamp()
 
-    sent, send = [], Engine._send_chunk
-    monkeypatch.setattr(
-        Engine, "_send_chunk", lambda self, group, calls: (sent.extend(calls), send(self, group, calls))
-    )
-    counts = []
-    for _ in range(3):
-        sent.clear()
-        assert list(mesh.map(slow, range(20))) == list(range(0, 40, 2))
-        counts.append(len(set(sent)))
-    assert counts == [20, 5, 0]
+    with pytest.warns(match='timed, which may use the clock or randomness; if not, pass cache="always"'):
+        runs = [value for _ in range(3) for value in mesh.map(timed, range(7))]
+    assert len(set(runs)) == 21
+    first, second = twice(timed, cache="always")
+    assert first == second
+
+
+def test_some_items_do_not_vouch_for_others():
+    def check(is_timed):
+        now = time.monotonic()
+        return now if is_timed else 0
+
+    with pytest.warns(match="may use the clock"):
+        runs = [list(mesh.map(check, [False] * 10 + [True]))[-1] for _ in range(3)]
+    assert len(set(runs)) == 3
+
+
+@pytest.mark.parametrize(
+    ("words", "is_reused"),
+    [(["sort"], True), (["sort", "-R"], False), (["sh", "-c", ":"], False), (["perl", "-e1"], False)],
+)
+@pytest.mark.filterwarnings("ignore:mesh does not reuse")
+def test_a_call_may_start_repeatable_tools(words, is_reused):
+    def start(_):
+        return subprocess.check_output(words, input=b"b\na\n"), stamp()
+
+    first, second = twice(start, programs=words[:1])
+    assert (first == second) == is_reused

@@ -140,3 +140,49 @@ def test_joblib_sets_the_number_of_inner_threads():
 
     with joblib.parallel_config("mesh", n_jobs=2, inner_max_num_threads=3, variables={"SCALE": "5"}):
         assert joblib.Parallel()(joblib.delayed(os.getenv)(it) for it in ("OMP_NUM_THREADS", "SCALE")) == ["3", "5"]
+
+
+SETTINGS = """
+import calendar, csv, decimal, logging, sys, warnings, mesh, numpy
+def attempt(work):
+    try:
+        return work()
+    except Exception as error:
+        return type(error).__name__
+def depth(left):
+    return left and 1 + depth(left - 1)
+def report(text):
+    return (
+        str(decimal.Decimal(text).quantize(decimal.Decimal("0.01"))),
+        attempt(lambda: depth(1500)),
+        attempt(lambda: warnings.warn("old", FutureWarning)),
+        attempt(lambda: str(numpy.array([1.0]) / 0)),
+        str(numpy.array([1 / 3])),
+        calendar.monthcalendar(2020, 1)[0],
+        csv.field_size_limit(),
+        logging.raiseExceptions,
+    )
+decimal.getcontext().rounding = decimal.ROUND_HALF_UP
+sys.setrecursionlimit(3000)
+warnings.simplefilter("error", FutureWarning)
+numpy.seterr(divide="raise")
+numpy.set_printoptions(precision=2)
+calendar.setfirstweekday(6)
+csv.field_size_limit(777777)
+logging.raiseExceptions = False
+for apply in map, mesh.map:
+    print(*apply(report, ["2.665"]))
+"""
+
+
+def test_calls_have_the_settings_that_the_program_has_made_in_installed_modules(tmp_path):
+    pytest.importorskip("numpy", reason="run tests/prepare/python to install it")
+    (tmp_path / "main.py").write_text(SETTINGS)
+    variables = {**os.environ, "PYTHONPATH": str(Path(mesh.__file__).parents[1])}
+    plain, meshed = subprocess.check_output(
+        [sys.executable, tmp_path / "main.py"], env=variables, text=True
+    ).splitlines()
+    assert meshed == plain
+    assert (
+        plain == "('2.67', 1500, 'FutureWarning', 'FloatingPointError', '[0.33]', [0, 0, 0, 1, 2, 3, 4], 777777, False)"
+    )

@@ -12,8 +12,7 @@
 //! ```
 //!
 //! Goals: a repeated result is the one that the command would have now, and an unknown command behaves exactly as
-//! without mesh. Reuse needs a [`Ground`]. Non-goals: commands that depend on extended attributes, or so rarely on
-//! chance or on the time that two runs agree.
+//! without mesh. Reuse needs a [`Ground`]. Non-goals: commands that depend on extended attributes.
 //!
 //! A layer imports only from earlier rows, and no files import each other in a ring. The tidy test reads this table.
 //!
@@ -61,9 +60,9 @@ pub use os::project::root_of;
 pub use os::timer::sleep;
 pub use os::{child, own_program};
 pub use programs::generators;
-pub use programs::randomness::names_nondeterminism;
+pub use programs::sandboxed::{check_sandboxed, is_repeatable_call};
 pub use recorder::Recorder;
-pub use released::{BuildError, ErrorKind, names_chance};
+pub use released::{BuildError, ErrorKind};
 pub use remote::action::ActionPlanner;
 pub use remote::command::{RemoteCommand, RemoteResult};
 pub use remote::inside::run_if_asked;

@@ -22,8 +22,8 @@ use tokio::time::Instant;
 
 use crate::formats::report::Report;
 use crate::model::command::RecordedCommand;
+use crate::model::fact::Fact;
 use crate::model::footprint::{Footprint, Use};
-use crate::model::ground::{Finding, Ground};
 use crate::model::manifest::Manifest;
 use crate::model::nondeterminism::Nondeterminism;
 use crate::model::observation::Observation;
@@ -44,7 +44,7 @@ use crate::os::descriptors::{Input, foreign_descriptors, uncacheable_by_streams}
 use crate::remote::command::{RemoteCommand, RemoteResult};
 use crate::replay::changes::repeat_changes;
 use crate::replay::end::RecordedEnd;
-use crate::replay::grounds::{Call, Evidence};
+use crate::replay::grounds::Declarations;
 use crate::replay::inputs::Inputs;
 use crate::replay::key::Keys;
 use crate::replay::maker::{Maker, Source, Standing};
@@ -66,7 +66,6 @@ const NOT_ITS_OWN: u8 = 124;
 pub struct Recorder {
     store: Store,
     manifests: Manifests,
-    evidence: Arc<Evidence>,
     /// Directory of mesh, which has the probe.
     home: PathBuf,
 
@@ -89,6 +88,13 @@ impl Lookup<'_> {
     fn shared(&self) -> Option<&SharedCommand<'_>> {
         self.shared.as_ref()?.as_ref().ok()
     }
+
+    fn declarations(&self) -> Declarations<'_> {
+        // A build watches only the tools that mesh knows, and those that the user has named.
+        let is_hosted = matches!(self.options.role, Role::Hosted(_));
+        let has_command = self.options.is_repeatable || is_hosted;
+        Declarations { has_command, programs: &self.command.repeatable }
+    }
 }
 
 impl Recorder {
@@ -97,7 +103,6 @@ impl Recorder {
         Self {
             store,
             manifests: Manifests::new(home),
-            evidence: Arc::default(),
             home: home.to_owned(),
             is_stopped: Arc::default(),
             host: None,
@@ -153,10 +158,6 @@ impl Recorder {
             .iter()
             .filter(|(path, change)| change.content().is_some() && takes_marks(path.as_ref()));
         files.for_each(|(path, _)| inquiry.mark(path.as_ref(), &owners));
-    }
-
-    fn call<'a>(&'a self, lookup: &Lookup<'a>) -> Call<'a> {
-        Call { store: &self.store, command: lookup.command, options: lookup.options }
     }
 
     /// Returns a recorder for one call of a build, which can be stopped by itself.
@@ -313,23 +314,15 @@ impl Recorder {
         });
         let found = found.filter(|manifest| manifest.code == 0 || options.remembers_failure);
         let is_known = found.is_some();
-        let found = found.and_then(|mut manifest| {
-            let facts = manifest.observed.facts.len();
-            self.evidence.admits(self.call(lookup), &mut manifest).then_some(())?;
-            if manifest.observed.facts.len() > facts {
-                // It has gained a ground. The result is the same whether the memo and the team learn that or not.
-                let _ = self.manifests.add(&self.store, lookup.keys.whole, &mut manifest);
-                lookup.shared().filter(|_| manifest.code == 0).map(|it| it.share(&manifest));
-            }
-            Some(manifest)
-        });
+        let declarations = lookup.declarations();
+        let found = found.filter(|it| declarations.ground(&it.observed.facts).is_ok());
         let of_team = || {
             // The runs of this machine count more.
             (!is_known).then_some(())?;
-            let (mut manifest, member) = lookup
-                .shared()?
-                .fetch(|| self.manifests.changed_by(&self.store, lookup.keys.whole))?;
-            manifest.conclude(Some(Finding::Has(Ground::Team)));
+            let (mut manifest, member) = lookup.shared()?.fetch(declarations, || {
+                self.manifests.changed_by(&self.store, lookup.keys.whole)
+            })?;
+            manifest.observed.facts.extend(declarations.has_command.then_some(Fact::Declared));
             self.manifests.add(&self.store, lookup.keys.whole, &mut manifest).ok()?;
             Some((manifest, Source::Team(member)))
         };
@@ -410,18 +403,20 @@ impl Recorder {
         let mut is_shared = manifest.code == 0;
         let environment = &lookup.command.environment;
         Manifests::note_environment(&self.store, manifest, environment, lookup.keys.bare)?;
+        let (declarations, facts) = (lookup.declarations(), &mut manifest.observed.facts);
+        // This machine concludes these facts, whatever another member has reported.
+        facts.retain(|fact| !matches!(fact, Fact::Steady | Fact::Declared));
+        facts.extend(declarations.has_command.then_some(Fact::Declared));
         match nondeterminism {
-            Some(_) if lookup.options.is_repeatable => {
-                manifest.conclude(Some(Finding::Nondeterministic));
-                is_shared = false;
-            }
+            Some(_) if lookup.options.is_repeatable => is_shared = false,
             Some(source) => {
                 end.uncacheable = Some(source.into());
                 return Ok(());
             }
             None => {
-                let earlier = self.manifests.all(&self.store, lookup.keys.whole);
-                end.uncacheable = self.evidence.judge(self.call(lookup), manifest, earlier).err();
+                facts.insert(Fact::Steady);
+                // A result without a ground still predicts the files of the next run.
+                end.uncacheable = declarations.ground(facts).err();
                 is_shared &= end.uncacheable.is_none();
             }
         }

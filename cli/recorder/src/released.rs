@@ -4,7 +4,6 @@ use mesh_protocol::name::ThunkName;
 pub use mesh_store::{BuildError, ErrorKind};
 
 use crate::model::command::RecordedCommand;
-pub use crate::programs::randomness::names_nondeterminism as names_chance;
 use crate::replay::inputs::{InputChecker, Inputs};
 use crate::team::{Team, TeamVerdict, TeamVerdicts};
 

@@ -44,6 +44,9 @@ pub(crate) struct SandboxArgs {
     /// Weakest isolation in which the command may run: sandbox, container or bare
     #[arg(long, value_name = "LEVEL")]
     pub(crate) isolation: Option<Isolation>,
+    /// Declare that the result may be reused, whatever the command does with randomness and the clock
+    #[arg(long)]
+    pub(crate) repeatable: bool,
 }
 
 #[derive(Args, Debug)]
@@ -66,11 +69,8 @@ pub(crate) struct RunArgs {
     /// The same as --cache-failures
     #[arg(long = "remember-failures", hide_short_help = true, conflicts_with_all = PLANNED)]
     _remember_failures: bool,
-    /// Reuse the result from the second run on, whatever the command does with randomness and the clock
-    #[arg(long, conflicts_with = "network", conflicts_with_all = PLANNED)]
-    pub(crate) repeatable: bool,
     /// The command uses the network: run it on this machine, and do not cache its result
-    #[arg(long, conflicts_with = "remote_only", conflicts_with_all = PLANNED)]
+    #[arg(long, conflicts_with = "remote_only", conflicts_with = "repeatable", conflicts_with_all = PLANNED)]
     pub(crate) network: bool,
     #[command(flatten)]
     pub(crate) work: WorkArgs,

@@ -108,7 +108,7 @@ pub(crate) struct XargsArgs {
     /// The same as --no-cache
     #[arg(long = "no-memo", hide_short_help = true)]
     _no_memo: bool,
-    /// Reuse results from the second run on, whatever the commands do with randomness and the clock
+    /// Declare that the results may be reused, whatever the commands do with randomness and the clock
     #[arg(long, conflicts_with = "network")]
     pub(crate) repeatable: bool,
     /// Run commands again if an input has another modification time

@@ -63,7 +63,9 @@ pub(super) fn print_reasons(
             worded("use the cached result. The reason", "reuse its result. The ground")
         ))
     } else if standing.has_same_inputs {
-        print_line("The next call would run: no two runs have agreed, and it has no --repeatable.")
+        print_line(
+            "The next call would run: mesh does not know that its programs are repeatable, and it has no --repeatable.",
+        )
     } else if standing.changed.is_empty() {
         print_line(format_args!(
             "The next call would run: the {} no longer has {}.",

@@ -50,7 +50,7 @@ mod resolve;
 pub(crate) mod resume;
 pub(crate) mod revoke;
 pub(crate) mod run;
-mod run_guards;
+pub(crate) mod run_guards;
 mod run_result;
 mod runtime;
 pub(crate) mod service;

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh_recorder::{ItemStreams, RecordOptions, RecordedCommand, Role};
+use mesh_recorder::{ItemStreams, RecordOptions, RecordedCommand, Role, Uncacheable};
 use mesh_runner::{Command, Inline, Need, Ran, Runner, Session, SessionOptions, Task};
 use mesh_store::Store;
 
@@ -32,7 +32,7 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
     let withheld = pool::withheld_note(&rule);
     let options = RecordOptions {
         is_new: args.no_memo,
-        is_repeatable: args.repeatable,
+        is_repeatable: args.declared.repeatable,
         has_network: args.network,
         remembers_failure: args.remember_failures,
         timeout: args.declared.timeout.map(Duration::from),
@@ -86,17 +86,17 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
             false => format!("mesh: 1 command, {counts}, {seconds:.1} s"),
         });
         end.not_shared.iter().for_each(|reason| stderr::write_line(format_args!("mesh: {reason}")));
-        if let Some(reason) = end.uncacheable {
-            stderr::write_line(format_args!(
-                "mesh: not cached, so mesh runs it again next time: {reason}"
-            ));
-        }
+        end.uncacheable.iter().for_each(note_uncacheable);
     }
     if end.is_timed_out {
         stderr::write_line("mesh: the command exceeded its time limit");
         return Ok(exit::TIMED_OUT);
     }
     Ok(end.code)
+}
+
+pub(super) fn note_uncacheable(reason: &Uncacheable) {
+    stderr::write_line(format_args!("mesh: not cached, so mesh runs it again next time: {reason}"));
 }
 
 /// Runs a command with the streams and the signals of this process.

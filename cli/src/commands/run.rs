@@ -15,6 +15,7 @@ use mesh_frontend::{
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{OutputRef, Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::{OutputObject, Thunk, is_cut};
+use mesh_recorder::Uncacheable;
 use mesh_runner::Session;
 use mesh_sandbox::{Excess, Exit, Outcome};
 use mesh_store::Store;
@@ -62,7 +63,7 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
     let console = session::console(&args.work, &settings, Some(&args.command))?;
     let events = console.events();
     let planning = events.planning();
-    let planned = plan(&args.declared, &args.command, store)?;
+    let (planned, uncacheable) = plan(&args.declared, &args.command, store)?;
     let thunk = put(store, &planned, |note| console.note(note))?;
     if !settings.local.value
         && let Some(reason) =
@@ -113,6 +114,9 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
         String::from_utf8_lossy(&messages).lines().last().into_iter().for_each(stderr::write_line);
     }
     console.sum_up(&summary, code);
+    if let Some(reason) = uncacheable.filter(|_| code == exit::SUCCESS && !settings.quiet.value) {
+        recorded_run::note_uncacheable(&reason);
+    }
     if args.declared.stdin.is_none() && has_input() {
         console.note("the command did not get the standard input; pass it on with --stdin -");
     }
@@ -164,12 +168,12 @@ pub(super) fn put(
     Ok(thunk)
 }
 
-/// Turns a command with declared inputs and outputs into a thunk.
+/// Turns a command with named inputs and outputs into a thunk. Also returns the reason if no later call may reuse it.
 pub(super) fn plan(
     args: &SandboxArgs,
     words: &[OsString],
     store: &Store,
-) -> Result<PlannedCommand, CliError> {
+) -> Result<(PlannedCommand, Option<Uncacheable>), CliError> {
     let line = command_line(args, words, store)?;
     let hidden_directories = interposers(line.environment.get("PATH"));
     let frontends = Frontends::new(Settings { hidden_directories, ..Settings::default() });
@@ -189,8 +193,14 @@ pub(super) fn plan(
         CliError::new(code, error)
     })?;
     line.image.iter().try_for_each(|root| image::check_links(store, root, &planned.thunk))?;
-    planned.thunk = run_guards::add(&planned, &line)?;
-    Ok(planned)
+    let uncacheable = match args.repeatable {
+        true => None,
+        false => {
+            run_guards::uncacheable(store, (&planned, &line), &super::pool::repeatable_tools()?)
+        }
+    };
+    planned.thunk = run_guards::add(&planned, &line, uncacheable.is_none())?;
+    Ok((planned, uncacheable))
 }
 
 /// Files of the host. Reading a placeholder is an error.

@@ -3,23 +3,51 @@
 use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 
-use mesh_frontend::{CommandLine, PlannedCommand};
-use mesh_protocol::thunk::{Thunk, ThunkSpec};
-use mesh_recorder::names_nondeterminism;
+use mesh_frontend::{CommandLine, PlannedCommand, Tool};
+use mesh_protocol::thunk::{NONCE_VARIABLE, Thunk, ThunkSpec};
+use mesh_recorder::{Uncacheable, check_sandboxed, is_repeatable_call};
+use mesh_store::Store;
 
 use crate::error::CliError;
 use crate::exit;
 
-/// Variable whose random value makes a thunk differ from all others.
-const NONCE_VARIABLE: &str = "MESH_NONCE";
-
 /// Directories that are writable in every sandbox.
 const SCRATCH: [&str; 2] = ["/tmp", "/dev/shm"];
 
-/// Returns a thunk that neither drops the command's only files, nor repeats what the command line leaves to chance.
-pub(super) fn add(planned: &PlannedCommand, line: &CommandLine) -> Result<Thunk, CliError> {
+/// Returns the reason why the result of a command needs a declaration. The user has named `more` repeatable programs.
+pub(super) fn uncacheable(
+    store: &Store,
+    (planned, line): (&PlannedCommand, &CommandLine),
+    more: &[String],
+) -> Option<Uncacheable> {
+    let name = line.words.first()?.rsplit('/').next()?.to_owned();
+    if line.image.is_some() {
+        // No package manager of this machine has installed its programs.
+        return (!more.contains(&name)).then(|| Uncacheable::Undeclared(vec![name]));
+    }
+    // The model has made the same step as for a build.
+    let is_modelled = Tool::of(&name).is_some() && planned.unmodelled.is_none();
+    (!is_modelled).then(|| check_sandboxed(store, &planned.thunk, more).err())?
+}
+
+/// `mesh repeatable`: prints for each command line that a Python call has started whether it needs no declaration.
+pub(crate) fn print_repeatable() -> Result<(), CliError> {
+    let lines: Vec<Vec<String>> = serde_json::from_reader(std::io::stdin().lock())
+        .map_err(|error| CliError::new(exit::DATA, error))?;
+    let more = super::pool::repeatable_tools()?;
+    super::print_line(serde_json::Value::from_iter(
+        lines.iter().map(|it| is_repeatable_call(it, &more)),
+    ))
+}
+
+/// Returns a thunk that does not drop the command's only files, and that no other call has unless it `is_reusable`.
+pub(super) fn add(
+    planned: &PlannedCommand,
+    line: &CommandLine,
+    is_reusable: bool,
+) -> Result<Thunk, CliError> {
     let mut spec = planned.thunk.spec().clone();
-    if names_nondeterminism(&line.words) {
+    if !is_reusable {
         let nonce = RandomState::new().hash_one(());
         spec.function.environment.insert(NONCE_VARIABLE.to_owned(), nonce.to_string());
     }

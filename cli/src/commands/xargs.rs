@@ -154,8 +154,6 @@ fn options_of(args: &XargsArgs, is_resumed: bool) -> Result<XargsOptions, CliErr
             has_network: args.pool.network,
             is_new: args.no_memo,
             is_repeatable: args.repeatable,
-            // Without a template, each item is a command of its own.
-            is_sampled: !command.is_empty(),
             timeout: args.timeout.map(Duration::from),
             remembers_failure: args.remember_failures,
             ..RecordOptions::default()

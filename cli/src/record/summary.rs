@@ -315,10 +315,10 @@ impl Summary {
             let commands = counted(self.other_returns, "more command");
             notes.push(format!("{commands} had to run here for other reasons"));
         }
-        let unconfirmed =
+        let undeclared =
             self.uncacheable.iter().filter(|(reason, _)| reason.contains("--repeatable"));
         for (reason, count) in
-            unconfirmed.filter(|_| self.unit == Unit::Commands).take(REASONS_SHOWN)
+            undeclared.filter(|_| self.unit == Unit::Commands).take(REASONS_SHOWN)
         {
             notes.push(escaped(&format!(
                 "{} cannot be reused: {reason}",

@@ -206,7 +206,9 @@ impl Records {
 
     /// Publishes a reduction in the background, and that this node has its outputs.
     pub fn publish_reduction(&self, reduction: &Reduction) {
-        self.publish(own_records::keys(&self.shared.store, reduction));
+        if self.shared.store.readers_of(reduction).is_some() {
+            self.publish(own_records::keys(&self.shared.store, reduction));
+        }
     }
 
     /// Publishes the objects that people put into the store, and the memo's latest reductions.

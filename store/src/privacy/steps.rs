@@ -199,6 +199,7 @@ impl Store {
     /// Returns the members that may get a stored result now; `None` if it stays on this machine.
     pub fn readers_of(&self, result: &Reduction) -> Option<Readers> {
         (result.executor != Reduction::PRIVATE).then_some(())?;
+        (!self.read_thunk(result.thunk).is_ok_and(|it| it.is_for_one_call())).then_some(())?;
         let privacy = self.privacy();
         let mut owners = privacy.of_object(result.thunk.digest());
         if let Some(run) = name_of_run(result) {

@@ -52,7 +52,7 @@ fn other_tools_accept_our_image_and_we_accept_theirs() {
             tree
         );
     }
-    let again = "mesh run --image own -- cat /data/kept 2>&1";
+    let again = "mesh run --repeatable --image own -- cat /data/kept 2>&1";
     assert!(podman.ok(again).contains("1 run") && podman.ok(again).contains("1 reused"));
     podman.ok("umoci config --image own:1 --author another; mesh image import own");
     assert!(podman.ok(again).contains("1 run"), "the digest is part of the name");

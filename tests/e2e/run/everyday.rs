@@ -132,6 +132,9 @@ fn commands() -> Vec<(&'static str, String)> {
 /// A change of the inputs of all commands.
 const EDIT: &str = "echo d >> text; echo ';' >> lines; printf 0 >> image.ppm";
 
+/// Parts of the commands whose programs are no repeatable tools.
+const UNKNOWN: &str = "./hello ./script awk cmake git java jq node openssl pandoc perl pygmentize python rustc sox sqlite3";
+
 struct Bench {
     place: tempfile::TempDir,
     line: String,
@@ -159,9 +162,12 @@ impl Bench {
 
     /// Compares a run on this machine, and returns true if mesh repeated a result.
     fn run(&self, mesh: &MeshHome) -> bool {
-        let stderr = self.compare(&mut mesh.command(["run", "--", "sh", "-c", &self.line]));
-        let awaits_second_run = stderr.contains("once a second run agrees");
-        assert!(awaits_second_run || !stderr.contains("runs it again"), "{}: {stderr}", self.line);
+        let is_unknown =
+            self.line.starts_with("id ") || UNKNOWN.split(' ').any(|it| self.line.contains(it));
+        let mut command = mesh.command(["run"]);
+        command.args(is_unknown.then_some("--repeatable")).args(["--", "sh", "-c", &self.line]);
+        let stderr = self.compare(&mut command);
+        assert!(!stderr.contains("runs it again"), "{}: {stderr}", self.line);
         stderr.contains(", 1 reused")
     }
 
@@ -181,8 +187,7 @@ fn everyday_commands_run_once_until_something_changes() {
         assert!(!bench.run(&mesh), "{line}: nothing is known yet");
         // A program that looks at its old output sees it for the first time now.
         bench.run(&mesh);
-        // An unknown program must first have given the same outputs twice.
-        assert!(bench.run(&mesh) || bench.run(&mesh), "{line}: the same again");
+        assert!(bench.run(&mesh), "{line}: the same again");
         bench.change("echo unrelated >> ../elsewhere");
         assert!(bench.run(&mesh), "{line}: an unrelated file");
         bench.change(EDIT);

@@ -155,7 +155,8 @@ fn a_repeated_command_notices_what_a_plain_one_does() {
     let mut differences = String::new();
     for (what, script) in SCRIPTS {
         let mesh = MeshHome::new();
-        let command = mesh.command(["run", "-q", "--"]);
+        // Otherwise, the programs that mesh does not know would never be repeated.
+        let command = mesh.command(["run", "-q", "--repeatable", "--"]);
         let home = command.get_envs().find(|(name, _)| *name == "MESH_HOME");
         let home = home.and_then(|(_, home)| home).unwrap().to_owned();
         let words =

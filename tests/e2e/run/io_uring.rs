@@ -35,12 +35,13 @@ fn only_requests_about_files_keep_a_result_from_being_remembered() {
     if user.run("gcc submit.c -o submit; ./submit 0 nop").stdout != "done\n" {
         return skip::unable("this system does not allow io_uring");
     }
-    let [_, _, again] = [(); 3].map(|()| user.run("../mesh run -- ./submit 0 nop"));
+    let [_, again] = [(); 2].map(|()| user.run("../mesh run --repeatable -- ./submit 0 nop"));
     assert!(again.stdout == "done\n" && again.stderr.contains("1 reused"), "{again:#?}");
     // With the flag 2, a thread of the kernel takes the requests.
     for flags in [0, 2] {
         for (change, expected) in [("rm -f file", "failed\n"), ("touch file", "done\n")] {
-            let ran = user.run(&format!("{change}; ../mesh run -- ./submit {flags} open"));
+            let ran =
+                user.run(&format!("{change}; ../mesh run --repeatable -- ./submit {flags} open"));
             assert_eq!(ran.stdout, expected);
             assert!(ran.stderr.contains("it made a request through io_uring"), "{ran:#?}");
         }
@@ -50,7 +51,7 @@ fn only_requests_about_files_keep_a_result_from_being_remembered() {
 #[test]
 fn the_version_that_libuv_reads_is_a_constant() {
     let user = User::new(None);
-    let line = "../mesh run -- sh -c 'cat /proc/version_signature || test -e /proc/version_signature || :'";
+    let line = "../mesh run --repeatable -- sh -c 'cat /proc/version_signature || test -e /proc/version_signature || :'";
     user.run(line);
     let again = user.run(line);
     assert!(again.stderr.contains("1 reused"), "{again:#?}");

@@ -3,7 +3,11 @@
 use std::fs;
 use std::path::Path;
 
-use mesh_tests::{Finished, MeshHome, TestMesh, finished, skip};
+use mesh_protocol::name::ValueName;
+use mesh_store::Store;
+use mesh_tests::{Finished, MeshHome, TestMesh, finished, skip, wait_until};
+
+use crate::cache::wait_until_copied;
 
 /// Runs mesh with these words in a directory. The programs are those of the system, without wrappers.
 fn mesh_in(mesh: &MeshHome, directory: &Path, words: &[&str]) -> Finished {
@@ -23,6 +27,8 @@ fn project() -> tempfile::TempDir {
         ("dice.py", "import random\nprint(random.random())\n"),
         ("seeded.py", "import random, tempfile\nrandom.seed(4)\nprint(random.random())\n"),
         ("dice.sh", "echo $RANDOM\n"),
+        ("draw.sh", "od -N 16 /dev/urandom\n"),
+        ("names", "/proc/meminfo"),
     ] {
         fs::write(place.path().join(name), text).unwrap();
     }
@@ -63,6 +69,21 @@ fn a_command_that_draws_random_bytes_runs_again() {
 }
 
 #[test]
+fn a_tool_that_is_asked_for_the_state_of_the_machine_runs_again() {
+    let lines = [
+        "grep MemFree /proc/meminfo",
+        "sort /proc/meminfo",
+        "cat < /proc/stat",
+        "env -C /proc cat stat",
+        "ln -sf /proc/stat link; cat link",
+        "wc --files0-from=names",
+        "grep -r . /proc/sys/kernel/ostype",
+        "cat /proc/self/status",
+    ];
+    check_reuse(&lines, false);
+}
+
+#[test]
 fn a_command_that_asks_for_the_age_of_files_runs_again() {
     let lines = [
         "find . -mmin +1",
@@ -83,13 +104,19 @@ fn first_reuse(mesh: &MeshHome, directory: &Path, words: &[&str]) -> Option<usiz
 
 #[test]
 fn repeatable_tools_are_reused_at_once() {
-    let lines =
-        ["cc a.c", "clang -c a.c -o a.o", "sort lines", "find . -name lines -newermt 2020-01-01"];
+    let lines = [
+        "cc a.c",
+        "clang -c a.c -o a.o",
+        "sort lines",
+        "ls -l lines > /dev/stderr",
+        "xz -T2 < lines | wc",
+        "find . -name lines -newermt 2020-01-01",
+    ];
     check_reuse(&lines, true);
 }
 
 #[test]
-fn another_program_is_reused_only_after_two_runs_have_agreed() {
+fn another_program_is_reused_only_if_it_is_declared() {
     let (mesh, place) = (MeshHome::new(), project());
     let key =
         "#include <stdio.h>\nint main() { long key; getentropy(&key, 8); printf(\"%ld\", key); }";
@@ -99,23 +126,20 @@ fn another_program_is_reused_only_after_two_runs_have_agreed() {
         place.path(),
         &["run", "--", "cc", "-w", "-include", "unistd.h", "key.c", "-o", "sort"],
     );
-    for (line, expected) in [
-        ("perl -MFile::Temp=tempfile -e 'tempfile(UNLINK => 1); print 1'", Some(3)),
-        ("bash -c 'wc lines > counted'", Some(3)),
-        ("python3 seeded.py", Some(3)),
-        ("./sort", None),
-        ("bash -c 'r=RANDOM; echo ${!r} ${!r} ${!r}'", None),
-        ("python3 -c 'import tempfile; print(tempfile.mkdtemp(dir=\".\"))'", None),
-        ("python3 -c 'import random; random.seed(1); print(random.Random().random())'", None),
-    ] {
-        assert_eq!(first_reuse(&mesh, place.path(), &["--", "sh", "-c", line]), expected, "{line}");
+    for line in ["perl -e 'print 1'", "bash -c 'wc lines > counted'", "python3 seeded.py", "./sort"]
+    {
+        assert_eq!(first_reuse(&mesh, place.path(), &["--", "sh", "-c", line]), None, "{line}");
     }
     let explained = mesh_in(&mesh, place.path(), &["explain", "counted"]).stdout;
-    assert!(explained.contains("a second run gave the same outputs"), "{explained}");
+    assert!(explained.contains("it has no --repeatable"), "{explained}");
     assert_eq!(first_reuse(&mesh, place.path(), &["--repeatable", "--", "./sort", "a"]), Some(2));
     assert_eq!(first_reuse(&mesh, place.path(), &["--", "./sort", "a"]), None);
-    fs::write(place.path().join(".mesh.toml"), "[build]\nrepeatable = ['awk']\n").unwrap();
-    assert_eq!(first_reuse(&mesh, place.path(), &["--", "awk", "1", "lines"]), Some(2));
+    // The message has the line for the settings.
+    let words = ["--", "sh", "-c", "awk 1 lines | perl -pe 1"];
+    let said = mesh_in(&mesh, place.path(), &[&["run"], &words[..]].concat()).stderr;
+    let (line, _) = said.split_once(" or put ").unwrap().1.split_once(" under [build]").unwrap();
+    fs::write(place.path().join(".mesh.toml"), format!("[build]\n{line}\n")).unwrap();
+    assert!(matches!(first_reuse(&mesh, place.path(), &words), Some(1 | 2)));
 }
 
 #[test]
@@ -127,7 +151,11 @@ fn the_probe_sees_what_python_does_with_chance_and_time() {
             "import os, random, sys; random.seed(1); print(random.random(), os.getenv('PYTHONPATH'), sys.path)",
             Some(2),
         ),
-        ("import tempfile, time; tempfile.TemporaryFile(); time.monotonic()", Some(3)),
+        ("import time; time.monotonic()", None),
+        ("import sqlite3; sqlite3.connect(':memory:')", None),
+        ("open('/proc/meminfo')", None),
+        ("import subprocess; subprocess.run(['sort', 'lines'])", Some(2)),
+        ("import subprocess; subprocess.run(['perl', '-e1'])", None),
         ("import random\nif 0: random.seed(1)\nrandom.random()", None),
         ("from time import time as t; t()", None),
         ("from datetime import date as d; getattr(d, 'to' + 'day')()", None),
@@ -146,25 +174,24 @@ fn the_probe_sees_what_python_does_with_chance_and_time() {
 }
 
 #[test]
-fn second_runs_of_a_sample_speak_for_a_batch() {
+fn equal_runs_prove_nothing_about_a_batch() {
     let (mesh, place) = (MeshHome::new(), project());
     let items = Vec::from_iter((1..=12).map(|it| it.to_string()));
-    let batch = |code| {
-        let words = ["xargs", "-j1", "bash", "-c", code, "bash", ":::"]
-            .into_iter()
-            .chain(items.iter().map(|it| &**it));
-        let words = Vec::from_iter(words);
-        [(); 3].map(|()| mesh_in(&mesh, place.path(), &words).stderr)
+    let batch = |options: &[&str]| {
+        let mut words =
+            [&["xargs", "-j1"], options, &["bash", "-c", "echo $1", "bash", ":::"]].concat();
+        words.extend(items.iter().map(String::as_str));
+        mesh_in(&mesh, place.path(), &words).stderr
     };
-    let said = batch("echo $1");
-    assert!(
-        said[0].contains("12 results cannot be reused: bash may")
-            && said[0].contains("--repeatable"),
-        "{said:?}"
-    );
-    assert!(said[1].contains(" 7 reused") && said[2].contains(" 12 reused"), "{said:?}");
-    let said = batch("r=RANDOM; echo ${!r} ${!r} ${!r}");
-    assert!(said[2].contains(" 0 reused"), "{said:?}");
+    for said in [(); 3].map(|()| batch(&[])) {
+        assert!(
+            said.contains(" 0 reused") && said.contains("12 results cannot be reused: bash may"),
+            "{said}"
+        );
+        assert!(said.contains("add --repeatable"), "{said}");
+    }
+    let [_, declared] = [(); 2].map(|()| batch(&["--repeatable"]));
+    assert!(declared.contains(" 12 reused"), "{declared}");
 }
 
 #[test]
@@ -188,11 +215,45 @@ fn results_and_verdicts_outlast_a_new_terminal() {
 }
 
 #[test]
-fn a_sandbox_does_not_repeat_a_command_line_that_names_chance() {
+fn a_sandbox_repeats_only_known_tools_and_declared_commands() {
     let (mesh, place) = (MeshHome::new(), project());
-    let words = ["run", "--sandbox", "--", "od", "-N", "16", "/dev/urandom"];
-    let [first, second] = [(); 2].map(|()| mesh_in(&mesh, place.path(), &words).stdout);
-    assert_ne!(first, second);
+    for (line, expected) in [
+        ("-i lines -- sort lines", Some(2)),
+        ("-i lines -i /usr/bin/sort -- sh -c sort<lines", Some(2)),
+        ("-i lines -- sort -R lines", None),
+        ("--sandbox -- od -N 16 /dev/urandom", None),
+        ("-i draw.sh -i /usr/bin/od -- sh draw.sh", None),
+        ("--stdin draw.sh -i /usr/bin/od -- sh", None),
+        ("-i /usr/bin/mktemp -o made -- sh -c mktemp>made", None),
+        ("-i /usr/bin/perl -- sh -c perl</dev/null", None),
+        ("-i dice.sh -- bash dice.sh", None),
+        ("-i dice.sh --repeatable -- bash dice.sh", Some(2)),
+    ] {
+        let words = Vec::from_iter(line.split(' '));
+        assert_eq!(first_reuse(&mesh, place.path(), &words), expected, "{line}");
+    }
+    let said = mesh_in(&mesh, place.path(), &["run", "--sandbox", "--", "bash", "-c", ":"]).stderr;
+    assert!(
+        said.contains("bash may use the clock or randomness; if not, add --repeatable"),
+        "{said}"
+    );
+}
+
+#[test]
+fn no_other_member_keeps_what_an_unknown_program_has_made_in_a_sandbox() {
+    let members = TestMesh::of(vec![MeshHome::new(), MeshHome::new()], &["--slots", "0"]);
+    let place = project();
+    let run = |options: &[&str]| {
+        let words = [&["run", "--json"], options, &["--", "bash", "-c", "echo $SRANDOM$SRANDOM"]];
+        let printed = mesh_in(members.home(0), place.path(), &words.concat()).stdout;
+        let result: serde_json::Value = serde_json::from_str(&printed).unwrap();
+        let name: ValueName = result["stdout"].as_str().unwrap().parse().unwrap();
+        members.home(1).home().join("store").join(Store::relative_blob_path(name.digest()))
+    };
+    let [undeclared, declared] = [&[][..], &["--repeatable"]].map(run);
+    wait_until("the copy of the declared result", || declared.exists());
+    wait_until_copied(members.home(0));
+    assert!(!undeclared.exists());
 }
 
 #[test]

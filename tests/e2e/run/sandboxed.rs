@@ -118,8 +118,7 @@ fn no_memo_runs_a_command_again_in_a_mesh() {
     let members = TestMesh::on_loopback(2);
     fs::write(members.home(0).home().join("config.toml"), "[build]\nslots = 0\n").unwrap();
     let run = |options: &[&str]| {
-        // mesh does not see that bash reads the clock.
-        let command = ["--", "bash", "-c", "echo $EPOCHREALTIME"];
+        let command = ["--repeatable", "--", "bash", "-c", "echo $EPOCHREALTIME"];
         let words = [&["run", "-q", "--sandbox"], options, &command].concat();
         members.home(0).ok(words)
     };

@@ -180,9 +180,16 @@ fn a_test_does_not_fail_because_it_is_watched() {
 #[test]
 fn a_watchdog_that_does_not_expire_is_no_reason_to_run_again() {
     let (mesh, place) = (MeshHome::new(), tempfile::tempdir().unwrap());
-    let words = ["run", "--", "perl", "-e", "$SIG{ALRM} = sub { die }; alarm 600; print -e '.'"];
-    let [_, _, third] = [(); 3].map(|()| mesh_in(&mesh, place.path(), &words));
-    assert!(third.stderr.contains(" 1 reused"), "{third:?}");
+    let words = [
+        "run",
+        "--repeatable",
+        "--",
+        "perl",
+        "-e",
+        "$SIG{ALRM} = sub { die }; alarm 600; print -e '.'",
+    ];
+    let [_, second] = [(); 2].map(|()| mesh_in(&mesh, place.path(), &words));
+    assert!(second.stderr.contains(" 1 reused"), "{second:?}");
 }
 
 #[test]
@@ -192,7 +199,7 @@ fn no_flag_hides_an_input() {
     for way in ["a", "b", "c", "d", "e"] {
         for data in ["1", "22"] {
             fs::write(place.path().join("data"), data).unwrap();
-            let done = mesh_in(&mesh, place.path(), &["run", "--", "./p", way]);
+            let done = mesh_in(&mesh, place.path(), &["run", "--repeatable", "--", "./p", way]);
             assert_eq!(done.ok(), data.len().to_string(), "{way}");
         }
     }

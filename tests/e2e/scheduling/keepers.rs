@@ -32,7 +32,7 @@ fn begin_upload(project: &Project, members: &mut TestMesh) -> NodeProcess {
 #[test]
 fn a_job_ends_although_two_of_its_three_keepers_have_left() {
     let (project, mut members) = (Project::made([("in", "")]), TestMesh::on_loopback(4));
-    let line = "mesh submit -i /bin/sleep -- sh -c 'sleep 4 && echo done'";
+    let line = "mesh submit -i /bin/sleep -- bash -c 'sleep 4 && echo done'";
     shell(&project, members.home(0), line).ok();
     let first = keepers(members.home(0));
     wait_until("a leader", || jobs(members.home(0))[0]["state"] == "running");

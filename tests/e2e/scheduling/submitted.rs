@@ -23,7 +23,7 @@ pub(super) fn number(name: &Value) -> usize {
 
 /// Stores thunks that each add a random line to the output of the previous one. Returns their names.
 fn chain(project: &Project, mesh: &MeshHome, length: usize) -> Vec<String> {
-    let run = "mesh run --json -i in -o out -- \
+    let run = "mesh run --json --repeatable -i in -o out -- \
                bash -c 'read -t 0.5 <> <(:); echo \"$(< in)\n$SRANDOM\" > out'";
     let first: Value = serde_json::from_str(&shell(project, mesh, run).ok()).unwrap();
     let shown = mesh.ok(["thunk", "show", first["thunk"].as_str().unwrap()]);

@@ -198,17 +198,28 @@ fn a_program_that_counts_processors_runs_again_where_there_are_fewer() {
     let [alice, robert] = pair(&members, &[("count.c", source)]);
     for member in [&alice, &robert] {
         member.shell("cc -s count.c -o count");
+        member.write(".mesh.toml", &format!("{SETTINGS}[build]\nrepeatable = ['count']\n"));
     }
-    // The second run is the ground for reuse.
-    for _ in 0..2 {
-        assert_ne!(alice.run("./count").1.stdout, "1");
-    }
+    assert_ne!(alice.run("./count").1.stdout, "1");
     // Processes inherit the processors of the thread that starts them.
     let mut one = rustix::thread::CpuSet::new();
     one.set(rustix::thread::sched_getcpu());
     rustix::thread::sched_setaffinity(None, &one).unwrap();
     let done = robert.run("./count").1;
     assert!(done.stdout == "1" && done.stderr.contains("calls sched_getaffinity"), "{done:?}");
+}
+
+#[test]
+fn the_declaration_of_one_member_does_not_speak_for_another() {
+    let members = TestMesh::on_loopback(2);
+    let [alice, robert] = pair(&members, &[]);
+    let draw = |member: &Checkout<'_>, options| {
+        member.mesh(&format!("run {options} perl -e print(rand())")).ok()
+    };
+    let first = draw(&alice, "--repeatable --");
+    assert_ne!(draw(&robert, "--"), first);
+    robert.mesh("gc --clear").ok();
+    assert_eq!(draw(&robert, "--repeatable --"), first);
 }
 
 #[test]

@@ -21,7 +21,6 @@ use mesh_protocol::thunk::Usage;
 use mesh_protocol::time::Span;
 
 use crate::model::fact::{Evidence, Fact, HostDependency};
-use crate::model::ground::Finding;
 use crate::model::listing::Names;
 use crate::model::observation::{Observation, Observations};
 use crate::model::observed::{Narrowing, Observed};
@@ -121,13 +120,13 @@ pub(crate) fn encode_fact(fact: &Fact) -> OsString {
         Fact::Python => ("python", "", OsString::new()),
         Fact::Ran(path) => ("ran", "", path.into()),
         Fact::Probed => ("probed", "", OsString::new()),
-        Fact::Script(path) => ("script", "", path.into()),
         Fact::Variable(name) => ("variable", "", name.into()),
         Fact::VariablesSeen => ("variables-seen", "", OsString::new()),
         Fact::AnyVariable => ("any-variable", "", OsString::new()),
         Fact::Environment(key, values) => ("environment", "", format!("{key} {values}").into()),
         Fact::Wrote(path) => ("wrote", "", path.into()),
-        Fact::Finding(finding) => ("finding", "", finding.name().into()),
+        Fact::Steady => ("steady", "", OsString::new()),
+        Fact::Declared => ("declared", "", OsString::new()),
         Fact::Left(path, content) => {
             ("left", &content.map_or_default(|it| it.to_string()), path.into())
         }
@@ -158,7 +157,6 @@ pub(crate) fn decode_fact(mark: &OsStr) -> Option<Fact> {
         b"python" => Fact::Python,
         b"ran" => Fact::Ran(path()),
         b"probed" => Fact::Probed,
-        b"script" => Fact::Script(path()),
         b"variable" => Fact::Variable(string(text)),
         b"variables-seen" => Fact::VariablesSeen,
         b"any-variable" => Fact::AnyVariable,
@@ -178,9 +176,8 @@ pub(crate) fn decode_fact(mark: &OsStr) -> Option<Fact> {
         }
         b"followed" => Fact::Followed,
         b"inspected" => Fact::Inspected(path()),
-        b"finding" => {
-            Fact::Finding(Finding::ALL.into_iter().find(|it| it.name().as_bytes() == text)?)
-        }
+        b"steady" => Fact::Steady,
+        b"declared" => Fact::Declared,
         _ => {
             let (dependency, _) = DEPENDENCIES.iter().find(|it| it.1.as_bytes() == kind)?;
             Fact::Depends(*dependency, string(scope), Evidence::Reported(string(text)))

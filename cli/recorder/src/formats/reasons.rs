@@ -14,8 +14,6 @@ use crate::model::uncacheable::{SandboxLimit, Uncacheable};
 type Variant<T> = fn(&str) -> T;
 
 const UNCACHEABLE: &[Variant<Uncacheable>] = &[
-    |it| Uncacheable::Unconfirmed(it.into()),
-    |_| Uncacheable::Varying,
     |_| Uncacheable::NotStarted,
     |_| Uncacheable::Network,
     |_| Uncacheable::AlreadyTraced,
@@ -76,11 +74,7 @@ const UNCACHEABLE: &[Variant<Uncacheable>] = &[
 const NONDETERMINISM: &[Variant<Nondeterminism>] = &[
     |it| Nondeterminism::Draw(it.into()),
     |it| Nondeterminism::RandomFile(it.into()),
-    |it| Nondeterminism::RandomName(it.into()),
     |it| Nondeterminism::Noise(it.into()),
-    |it| Nondeterminism::Generator(Code::File(it.into())),
-    |it| Nondeterminism::Generator(Code::Argument(it.into())),
-    |it| Nondeterminism::Clock(Code::File(it.into())),
     |it| Nondeterminism::Clock(Code::Argument(it.into())),
 ];
 

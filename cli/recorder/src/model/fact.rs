@@ -7,7 +7,6 @@ use mesh_protocol::name::Digest;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::ground::Finding;
 use super::nondeterminism::Code;
 
 /// Property that a member must have in common with the one that ran a command. The order is part of released formats.
@@ -134,8 +133,6 @@ pub(crate) enum Fact {
     Ran(PathBuf),
     /// The probe has watched a process of Python to its end, and has seen neither.
     Probed,
-    /// An interpreter has read a script of the user.
-    Script(PathBuf),
     /// Python or a shell has looked for this variable, or with `*`, Python at all variables.
     Variable(String),
     /// The first program is a tool that names its variables, or Python with the probe.
@@ -146,8 +143,11 @@ pub(crate) enum Fact {
     Environment(Digest, Digest),
     /// A test has created or replaced this file.
     Wrote(PathBuf),
-    /// A conclusion about the repetition of the result.
-    Finding(Finding),
+    /// The run gave no sign of chance, of the clock or of the state of the machine. Results of releases up to 0.4.0 lack
+    /// this fact, because these overlooked signs and accepted equal runs as proof.
+    Steady,
+    /// The call that made the result had declared it repeatable.
+    Declared,
     /// A test has left a file with this content, or has removed it.
     Left(PathBuf, Option<Digest>),
     /// A test driver has seen these uses of the code in a source.

@@ -11,19 +11,13 @@ pub enum Nondeterminism {
     /// This program asked the kernel for more random bytes than its start explains.
     #[error("{0} drew random numbers")]
     Draw(String),
-    /// The kernel gives this file a random content.
+    /// The kernel gives this file a random content, or the current state of the machine.
     #[error("it read {0}")]
     RandomFile(PathBuf),
-    /// A temporary file remains.
-    #[error("the name of {0} is a random one")]
-    RandomName(PathBuf),
     /// The arguments ask this program for noise.
     #[error("{0} makes random noise")]
     Noise(String),
-    /// A script names a generator that it does not seed.
-    #[error("{0} uses random numbers")]
-    Generator(Code),
-    /// A script names the clock.
+    /// The probe has seen a script ask for the date.
     #[error("{0} reads the clock")]
     Clock(Code),
     /// The report of another member has only this text, for which no variant is known.

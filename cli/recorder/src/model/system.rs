@@ -41,7 +41,7 @@ pub(crate) fn source_of(compiled: &Path) -> Option<PathBuf> {
     Some(cache.with_file_name(format!("{module}.py")))
 }
 
-/// Parts of the paths of installed scripts. They name generators and clocks whether a command uses them or not.
+/// Parts of the paths of installed scripts.
 const INSTALLED: &[&str] = &[
     "/site-packages/",
     "/node_modules/",
@@ -104,7 +104,7 @@ pub(crate) const SHARED_MEMORY: &str = "/dev/shm";
 /// Beginnings of the names that libc, Python and OpenMP create there for the processes of one program.
 const PRIVATE_MEMORY: &[&str] = &["sem.", "psm_", "pym-", "__KMP_"];
 
-/// Files of `/proc` and `/sys` that describe the machine and not the moment.
+/// Files of `/proc` and `/sys` by which programs adapt to the machine.
 const CONSTANTS: &[&str] = &[
     "/proc/cgroups",
     "/proc/cpuinfo",
@@ -164,6 +164,15 @@ pub(crate) fn effect_of(path: &Path) -> Effect {
 /// Returns true for a file of the kernel that another machine, or this one at another time, may not have.
 pub(crate) fn may_be_absent(path: &Path) -> bool {
     effect_of(path) == Effect::Volatile && !ROUTINE_ACCESSES.iter().any(|it| path == Path::new(it))
+}
+
+/// Returns true for a file of the kernel that shows the state of the machine or of a process.
+pub(crate) fn shows_state(path: &Path) -> bool {
+    // These entries of a process follow from its command.
+    let is_of_command =
+        |name| ["cmdline", "cwd", "environ", "exe", "fd", "root"].iter().any(|it| name == *it);
+    (path.starts_with("/proc") || path.starts_with("/sys"))
+        && !path.iter().skip(3).any(is_of_command)
 }
 
 /// Returns true for a name of an input that a process has open.

@@ -14,16 +14,13 @@ pub enum Uncacheable {
     /// Its result is valid, but the next run may have another one.
     #[error("{0}")]
     Nondeterministic(Nondeterminism),
-    /// Nothing shows yet that this program repeats its result.
+    /// It has run the programs with these names, whose use of chance and time mesh cannot see.
     #[error(
-        "{0} may use chance or the clock; the result is reused once a second run agrees, or at once with --repeatable"
+        "{} may use the clock or randomness; if not, add --repeatable, or put repeatable = {:?} under [build] in .mesh.toml",
+        .0.join(" or "),
+        .0
     )]
-    Unconfirmed(String),
-    /// Two runs with the same inputs had different outputs.
-    #[error(
-        "its outputs have differed between runs with the same inputs; --repeatable reuses them all the same"
-    )]
-    Varying,
+    Undeclared(Vec<String>),
     /// It has run on another member, whose sandbox cannot imitate this machine for it.
     #[error("{0}")]
     Sandbox(SandboxLimit),

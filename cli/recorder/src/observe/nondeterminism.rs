@@ -6,8 +6,6 @@
 //! A nondeterministic result is valid, also if another member has computed it. It must only not be repeated.
 
 use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use mesh_watch::Pid;
@@ -16,9 +14,8 @@ use mesh_watch::process::ancestors::{ancestors, process_of};
 use crate::formats::marks::Verdict;
 use crate::model::fact::{Fact, Facts};
 use crate::model::nondeterminism::{Code, Nondeterminism};
-use crate::model::system::{is_installed, source_of};
-use crate::programs::scripts::{self, Language};
-use crate::programs::{randomness, table};
+use crate::model::system;
+use crate::programs::{kinds, randomness, table};
 
 /// Files of the kernel that give other bytes at each read, or after each boot.
 const RANDOM_FILES: [&str; 2] = ["/proc/sys/kernel/random/uuid", "/proc/sys/kernel/random/boot_id"];
@@ -28,14 +25,14 @@ const RANDOM_FILES: [&str; 2] = ["/proc/sys/kernel/random/uuid", "/proc/sys/kern
 struct Process {
     /// Name of its program, or of the interpreter of its script.
     program: String,
-    /// File name of the script that its command line names.
-    script: Option<OsString>,
+    /// It runs a tool of the table.
+    is_tool: bool,
+    /// It is a shell, or its arguments name a file of the kernel. It does not read such a file just to adapt itself.
+    is_asked: bool,
     /// The file that it has executed. Not set for a copy of another process.
     file: Option<PathBuf>,
     /// Its script names env(1), which starts the real interpreter next.
     awaits_interpreter: bool,
-    /// The first sign in the text of its scripts. The probe of Python knows better.
-    suspicion: Option<Nondeterminism>,
 }
 
 /// Finds nondeterminism in a command. The verdict of a test holds despite any.
@@ -63,18 +60,14 @@ impl NondeterminismFinder {
 
     /// Returns the facts about the programs of a command that has ended.
     pub(super) fn take_facts(&mut self) -> Facts {
-        std::mem::take(&mut self.processes).into_values().for_each(|it| self.close(it));
+        let files = std::mem::take(&mut self.processes).into_values().filter_map(|it| it.file);
+        self.facts.extend(files.map(Fact::Ran));
         std::mem::take(&mut self.facts)
     }
 
     /// Returns the reason why the result of a command is nondeterministic, after its facts were taken.
     pub(crate) fn finish(&mut self) -> Option<Nondeterminism> {
         self.reason.take()
-    }
-
-    fn close(&mut self, process: Process) {
-        self.facts.extend(process.file.map(Fact::Ran));
-        process.suspicion.into_iter().for_each(|reason| self.note(reason));
     }
 
     /// Notes that a process executes a file with these arguments, through this interpreter if it is a script. `file` is
@@ -86,30 +79,23 @@ impl NondeterminismFinder {
         interpreter: Option<&Path>,
         words: &[&[u8]],
     ) {
-        let name_of = |path: &Path| path.file_name().map(OsStr::to_owned);
-        let program = name_of(interpreter.unwrap_or(spelled)).unwrap_or_default();
+        let program = interpreter.unwrap_or(spelled).file_name().unwrap_or_default();
         let program = program.to_string_lossy().into_owned();
-        let first = words.iter().find(|word| !word.starts_with(b"-"));
-        let first = first.map(|word| Path::new(OsStr::from_bytes(word)));
-        let script = if interpreter.is_some() { Some(spelled) } else { first }.and_then(name_of);
         if randomness::asks_for_noise(&program, words) {
             self.note(Nondeterminism::Noise(program.clone()));
         }
         let mut before = self.processes.remove(&pid).unwrap_or_default();
         let file =
             before.file.take_if(|_| before.awaits_interpreter).unwrap_or_else(|| file.to_owned());
-        self.close(before);
-        self.has_unknown_program = self.has_unknown_program || !table::is_repeatable(&file, &[]);
-        let code = Code::Argument(program.clone());
-        let language = Language::of(&program).filter(|_| interpreter.is_none());
-        let suspicion =
-            language.and_then(|it| words.iter().find_map(|word| sign_in(it, word, &code)));
+        self.facts.extend(before.file.map(Fact::Ran));
+        let is_tool = table::is_repeatable(&file, &[]);
+        self.has_unknown_program |= !is_tool;
+        let is_asked =
+            kinds::is_shell(&program) || words.iter().any(|it| randomness::names_kernel_file(it));
         let awaits_interpreter = interpreter.is_some() && program == "env";
         self.threads.insert(pid, pid);
-        self.processes.insert(
-            pid,
-            Process { program, script, file: Some(file), awaits_interpreter, suspicion },
-        );
+        let process = Process { program, is_tool, is_asked, file: Some(file), awaits_interpreter };
+        self.processes.insert(pid, process);
     }
 
     /// Notes a request for random bytes.
@@ -122,8 +108,15 @@ impl NondeterminismFinder {
         }
     }
 
-    /// Notes the open of a file of the kernel.
-    pub(super) fn open_device(&mut self, thread: Pid, place: &Path) {
+    /// Notes the open of a file of the kernel. `is_literal` says that the program has used its whole path, as libraries
+    /// do, and `is_setting` that it is known to adapt itself by this file.
+    pub(super) fn open_device(
+        &mut self,
+        thread: Pid,
+        place: &Path,
+        is_literal: bool,
+        is_setting: bool,
+    ) {
         if place == "/dev/urandom" || place == "/dev/random" {
             self.draw(thread, u64::MAX);
             let program = self.process(thread).program.clone();
@@ -132,6 +125,12 @@ impl NondeterminismFinder {
             }
         } else if RANDOM_FILES.iter().any(|file| place == *file) {
             self.note(Nondeterminism::RandomFile(place.into()));
+        } else if system::shows_state(place) {
+            // Other programs need a declaration in any case, or have the probe.
+            let Process { is_tool, is_asked, .. } = *self.process(thread);
+            if !is_literal || is_tool && (is_asked || place == "/proc/meminfo" && !is_setting) {
+                self.note(Nondeterminism::RandomFile(place.into()));
+            }
         }
     }
 
@@ -141,35 +140,11 @@ impl NondeterminismFinder {
         let program = process.program.clone();
         match verdict {
             Verdict::Neither => {
-                (process.file, process.suspicion) = (None, None);
+                process.file = None;
                 self.facts.insert(Fact::Probed);
             }
             Verdict::Drawn => self.note(Nondeterminism::Draw(program)),
             Verdict::Clock => self.note(Nondeterminism::Clock(Code::Argument(program))),
-        }
-    }
-
-    /// Returns the source of a compiled Python module, if that has to be searched.
-    pub(super) fn source_of(compiled: &Path) -> Option<PathBuf> {
-        source_of(compiled).filter(|it| !is_installed(it))
-    }
-
-    /// Notes that a thread reads a regular file.
-    pub(super) fn read(&mut self, thread: Pid, file: &Path) {
-        if is_installed(file) {
-            return;
-        }
-        let process = self.process(thread);
-        let is_named = process.script.is_some() && process.script.as_deref() == file.file_name();
-        let language = Language::of(&process.program).filter(|it| is_named || it.is_source(file));
-        let Some(language) = language else { return };
-        if process.suspicion.is_none() {
-            process.suspicion =
-                sign_in(language, &scripts::text_of(file), &Code::File(file.into()));
-        }
-        // A shell also opens the data of its programs.
-        if is_named || language != Language::Shell {
-            self.facts.insert(Fact::Script(file.to_owned()));
         }
     }
 
@@ -183,17 +158,10 @@ impl NondeterminismFinder {
         if !self.processes.contains_key(&pid) {
             let mut above = ancestors(pid).take_while(|it| *it != std::process::id());
             let parent = above.find_map(|parent| self.processes.get(&parent));
-            let program = parent.map_or("a program", |it| &it.program).to_owned();
-            let script = parent.and_then(|it| it.script.clone());
-            self.processes.insert(pid, Process { program, script, ..Process::default() });
+            let unknown = || Process { program: "a program".to_owned(), ..Process::default() };
+            let copy = parent.cloned().unwrap_or_else(unknown);
+            self.processes.insert(pid, Process { file: None, awaits_interpreter: false, ..copy });
         }
         self.processes.entry(pid).or_default()
     }
-}
-
-/// Returns the sign of a generator or of the clock in a script.
-fn sign_in(language: Language, text: &[u8], code: &Code) -> Option<Nondeterminism> {
-    let matches = language.search(&String::from_utf8_lossy(text));
-    let generator = matches.is_random.then(|| Nondeterminism::Generator(code.clone()));
-    generator.or_else(|| matches.has_clock.then(|| Nondeterminism::Clock(code.clone())))
 }

@@ -67,8 +67,6 @@ pub struct RecordOptions {
     pub cores: Option<u16>,
     /// The user says that its result may be repeated, whatever it does with chance and time.
     pub is_repeatable: bool,
-    /// It comes from one template with other commands, so that second runs of a few speak for all.
-    pub is_sampled: bool,
 }
 
 impl RecordOptions {

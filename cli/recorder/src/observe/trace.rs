@@ -295,6 +295,7 @@ impl<S: Supply> Trace<S> {
         if path.starts_with("/proc") {
             self.use_open_file(path);
         }
+        let spelled = path;
         let Some(path) = absolute(path) else { return };
         if path.starts_with("/proc") && path.ends_with("environ") {
             self.files.add_fact(Fact::Variable("*".to_owned()));
@@ -302,16 +303,19 @@ impl<S: Supply> Trace<S> {
         let is_new_only = has(libc::O_CREAT) && has(libc::O_EXCL);
         let follows = !has(libc::O_NOFOLLOW) && !is_new_only;
         let Some(place) = self.files.resolve(&path, follows) else { return };
-        match system::effect_of(&place) {
-            // Runtimes give their threads other names.
-            _ if kinds::is_runtime_setting(&place, || tool_of(pid)) => {
-                return;
-            }
-            Effect::None if self.lacks_machine && system::is_about_machine(&place) => {
+        // Runtimes give their threads other names.
+        let is_setting = kinds::is_runtime_setting(&place, || tool_of(pid));
+        let effect = if is_setting { Effect::None } else { system::effect_of(&place) };
+        match effect {
+            Effect::None
+                if self.lacks_machine && !is_setting && system::is_about_machine(&place) =>
+            {
                 return self.files.forbid_reuse(SandboxLimit::MachineFile(place));
             }
             Effect::None if self.is_test => return,
-            Effect::None => return self.nondeterminism.open_device(pid, &place),
+            Effect::None => {
+                return self.nondeterminism.open_device(pid, &place, spelled == place, is_setting);
+            }
             // bash only looks whether it has a terminal.
             Effect::Volatile if place == Path::new(TERMINAL) && has(libc::O_NONBLOCK) => return,
             // The compiler of a doctest asks for its width before it prints a message.
@@ -361,12 +365,10 @@ impl<S: Supply> Trace<S> {
             Ok(kind) if kind.is_file() => {
                 self.files.observe(&place, Access::Content, profile);
                 // Python reads the compiled form of a module, and only looks at its source.
-                let source = NondeterminismFinder::source_of(&place)
+                let source = system::source_of(&place)
+                    .filter(|it| !system::is_installed(it))
                     .and_then(|it| self.files.read_for(pid, &it));
                 self.imports.inspect(&mut self.files, pid, source.as_deref().unwrap_or(&place));
-                if !self.is_test {
-                    self.nondeterminism.read(pid, source.as_deref().unwrap_or(&place));
-                }
                 if profile.is_shell && is_script_that_compares(&place) {
                     self.profiles.set(pid, Profile { times: Times::OfAll, ..profile });
                 }

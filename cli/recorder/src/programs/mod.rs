@@ -7,5 +7,6 @@ pub(crate) mod kinds;
 mod outputs;
 pub(crate) mod profile;
 pub(crate) mod randomness;
+pub(crate) mod sandboxed;
 pub(crate) mod scripts;
 pub(crate) mod table;

@@ -1,6 +1,4 @@
-//! Signs that a program uses random bytes or the clock. They only ever forbid reuse.
-
-use std::path::Path;
+//! Signs that a program uses random bytes, the clock or the state of the machine. They only ever forbid reuse.
 
 /// Programs that open a random device in every start, for hash tables or the names of temporary files.
 const OPEN_DEVICES: &str = "bun clang cmake convert ctest deno ffmpeg ffprobe git identify java ld lld llvm magick \
@@ -26,33 +24,13 @@ const KEY_MAKERS: &[&str] = &[
     "wg",
 ];
 
-/// Programs, subcommands and files whose name alone shows randomness or the clock.
-const TELLING_NAMES: &[&str] = &[
-    "age-keygen",
-    "date",
-    "genkey",
-    "genpkey",
-    "genrsa",
-    "rand",
-    "random",
-    "shuf",
-    "ssh-keygen",
-    "urandom",
-    "uuid",
-    "uuid4",
-    "uuidgen",
-    "secrets",
-    "SRANDOM",
-    "RANDOM",
-];
-
 /// Returns true if it means nothing that a program opens a random device.
 pub(crate) fn opens_device_at_start(program: &str) -> bool {
     let family = program.split(|it: char| !it.is_ascii_alphabetic()).next();
     OPEN_DEVICES.split(' ').any(|it| Some(it) == family)
 }
 
-/// Returns true if these words ask a program for noise, or for a random order.
+/// Returns true if these words ask a repeatable tool for noise, or for a random order.
 pub(crate) fn asks_for_noise(program: &str, words: &[&[u8]]) -> bool {
     let mut words = words.iter().map(|word| String::from_utf8_lossy(word));
     match program {
@@ -76,31 +54,24 @@ pub(crate) fn makes_keys(program: &str, bytes: u64) -> bool {
     bytes >= KEY_BYTES_MIN && KEY_MAKERS.contains(&program)
 }
 
-/// Returns true if a command line shows by itself that its result depends on random numbers or on the time.
-pub fn names_nondeterminism(words: &[String]) -> bool {
-    let parts =
-        words.iter().flat_map(|word| word.split(|it: char| " \t\n;|&()<>'\"`$={}".contains(it)));
-    let parts: Vec<&str> = parts.map(|part| part.rsplit('/').next().unwrap_or(part)).collect();
-    let has = |names: &[&str]| parts.iter().any(|part| names.contains(part));
-    let is_telling = |part: &&str| part.split(['.', ',']).any(|it| TELLING_NAMES.contains(&it));
-    // The name of a file, such as `random.c`, says nothing.
-    parts.iter().any(|part| is_telling(part) && !Path::new(part).is_file())
-        || has(&["sort"]) && has(&["-R", "--random-sort"])
+/// Returns true if a word has an absolute path in `/proc` or `/sys`.
+pub(crate) fn names_kernel_file(word: &[u8]) -> bool {
+    let word = String::from_utf8_lossy(word);
+    let mut paths = word.split(|it: char| !it.is_alphanumeric() && !"/._-".contains(it));
+    paths
+        .any(|path| ["/proc", "/sys"].iter().any(|top| std::path::Path::new(path).starts_with(top)))
 }
 
-/// Returns true if a program with these words compares something with the current time.
+/// Returns true if a repeatable tool with these words compares something with the current time.
 pub(crate) fn compares_with_clock(program: &str, words: &[&[u8]]) -> bool {
     // Options with a date count unless it is absolute. Others always count.
     let (dated, always): (&[&str], &[&str]) = match program {
-        "find" | "bfs" => (
+        "find" => (
             &["-newerat", "-newerBt", "-newerct", "-newermt"],
             &["-amin", "-atime", "-cmin", "-ctime", "-mmin", "-mtime", "-Bmin", "-Btime"],
         ),
-        "fd" | "fdfind" => (&["--changed-within", "--changed-before", "--newer", "--older"], &[]),
-        "git" => (&["--since", "--after", "--until", "--before"], &["--relative-date"]),
         "tar" => (&["--newer", "--newer-mtime", "--after-date", "-N", "--mtime"], &[]),
         "touch" => (&["-d", "--date"], &[]),
-        "openssl" => (&[], &["-checkend", "verify"]),
         _ => return false,
     };
     let words: Vec<_> = words.iter().map(|word| String::from_utf8_lossy(word)).collect();
@@ -109,11 +80,7 @@ pub(crate) fn compares_with_clock(program: &str, words: &[&[u8]]) -> bool {
             Some((option, value)) => (option, Some(value)),
             None => (&**word, words.get(at + 1).map(|next| &**next)),
         };
-        let is_relative_format =
-            ["%ar", "%cr", "%ah", "%ch", "=relative", "=human", ".ago}", " ago}"];
-        always.contains(&option)
-            || dated.contains(&option) && !value.is_some_and(is_absolute_date)
-            || program == "git" && is_relative_format.iter().any(|it| word.contains(it))
+        always.contains(&option) || dated.contains(&option) && !value.is_some_and(is_absolute_date)
     })
 }
 
@@ -137,9 +104,6 @@ mod tests {
             ("find . -newermt 10:00", true),
             ("find . -newermt 2020-01-02", false),
             ("find . -newer a -name -x", false),
-            ("git log --since=1.week", true),
-            ("git log --format=%cr", true),
-            ("git log --format=%H", false),
             ("touch -d @5 a", false),
             ("touch -d tomorrow a", true),
             ("tar cf a --mtime=2020-01-01T00:00Z b", false),

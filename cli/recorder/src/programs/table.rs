@@ -4,6 +4,7 @@
 //! with a generator or a clock are missing, and so are tools that write dates. Some tools draw random bytes for the
 //! names of temporary files, or for identifiers that mean nothing.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use mesh_watch::process::interpreter;
@@ -32,7 +33,7 @@ const MANAGED: [&str; 8] =
 pub(crate) const CONDA_RECORDS: &str = "conda-meta";
 
 /// Returns the name of a tool without its target and its version: `gcc` for `x86_64-linux-gnu-gcc-12`.
-fn tool_of(name: &str) -> &str {
+pub(super) fn tool_of(name: &str) -> &str {
     let name = name.rsplit_once("-linux-gnu-").map_or(name, |(_, tool)| tool);
     let is_version =
         |end: &str| end.trim_start_matches("im").starts_with(|it: char| it.is_ascii_digit());
@@ -69,8 +70,17 @@ pub(crate) fn is_repeatable(file: &Path, more: &[String]) -> bool {
     is_listed(file) || interpreter().is_some_and(|it| is_listed(&it))
 }
 
+/// Returns the sorted names of those executed files that are not [repeatable](is_repeatable).
+pub(crate) fn unknown_among<'a>(
+    files: impl Iterator<Item = &'a Path>,
+    more: &[String],
+) -> Vec<String> {
+    let names = files.filter(|it| !is_repeatable(it, more)).filter_map(Path::file_name);
+    BTreeSet::from_iter(names.map(|it| it.to_string_lossy().into_owned())).into_iter().collect()
+}
+
 /// Returns true if a file has this name or end of a path, or is the program that `PATH` has for it.
-fn is_called(file: &Path, name: &str) -> bool {
+pub(super) fn is_called(file: &Path, name: &str) -> bool {
     let searched = || find(name.as_ref(), Path::new("."), std::env::var_os("PATH").as_deref());
     !name.is_empty() && file.ends_with(name.trim_start_matches("./"))
         || searched().is_some_and(|it| it == file)

@@ -8,10 +8,12 @@ use mesh_protocol::name::{Digest, ThunkName};
 use mesh_store::{BuildError, Store};
 use serde::{Deserialize, Serialize};
 
+use super::grounds::Declarations;
 use super::memo::Manifests;
 use crate::formats::objects::{internal, read_object};
 use crate::model::change::Change;
 use crate::model::command::RecordedCommand;
+use crate::model::fact::Fact;
 use crate::model::ground::Ground;
 use crate::model::manifest::Manifest;
 use crate::model::observation::{Contents, Observation};
@@ -54,7 +56,7 @@ pub struct Standing {
     pub has_made_content: bool,
     /// True if the next call would reuse one.
     pub is_current: bool,
-    /// Ground on which it would. Without one, a result whose inputs hold waits for a second run, or has varied.
+    /// Ground on which it would.
     pub ground: Option<Ground>,
     /// True if the inputs of one hold.
     pub has_same_inputs: bool,
@@ -116,7 +118,10 @@ impl Maker {
         let now = file.is_file().then(|| Contents::digest(store, file)).flatten();
         let mut made = all.iter().filter_map(|it| it.changes.get(file.as_os_str()));
         let holding = all.iter().find(|manifest| manifest.holds(store));
-        let ground = holding.and_then(|it| it.last_ground(store, repeatable));
+        let ground = holding.map(|it| &it.observed.facts).and_then(|facts| {
+            let has_command = facts.contains(&Fact::Declared);
+            Declarations { has_command, programs: repeatable }.ground(facts).ok()
+        });
         Standing {
             has_made_content: made.any(|change| change.content() == now),
             is_current: ground.is_some(),

@@ -16,17 +16,20 @@ use super::results::Team;
 use crate::formats::objects::read_object;
 use crate::model::change::{Change, Changes};
 use crate::model::command::RecordedCommand;
-use crate::model::fact::{Evidence, HostDependency};
+use crate::model::fact::{Evidence, Fact, Facts, HostDependency};
 use crate::model::manifest::Manifest;
+use crate::model::observed::Observed;
 use crate::model::places::Places;
 use crate::model::system;
 use crate::model::unshared::{Refusal, Unshareable, Unshared};
 use crate::observe::options::RecordingPlan;
 use crate::os::descriptors::{Input, Sink};
 use crate::programs::content::SEARCHED_BYTES_MAX;
+use crate::replay::grounds::Declarations;
 use crate::trust::changes::check_changes;
 
-const RESULT: Format = Format { magic: *b"\x89MSHARE\x01", bytes_max: limits::SHARED_RESULT_BYTES };
+/// Results of the first version do not name their programs, so that their ground is unknown.
+const RESULT: Format = Format { magic: *b"\x89MSHARE\x02", bytes_max: limits::SHARED_RESULT_BYTES };
 
 /// Beginning of the tags of such results.
 const TAG: &str = "command-";
@@ -45,6 +48,9 @@ struct SharedRun {
     changes: Vec<(Vec<u8>, Change)>,
     streams: [Digest; 2],
     input_end: Option<u64>,
+    /// Its programs, by which each member decides whether it has a ground.
+    programs: Vec<Vec<u8>>,
+    is_probed: bool,
 }
 
 /// A command whose results the team shares.
@@ -89,12 +95,15 @@ impl<'a> SharedCommand<'a> {
     /// on this machine have changed the paths in `writable`.
     pub(crate) fn fetch(
         &self,
+        declarations: Declarations<'_>,
         writable: impl Fn() -> BTreeSet<PathBuf>,
     ) -> Option<(Manifest, String)> {
         let mut closest = None::<(Refusal, String)>;
         for result in self.team.find(self.name) {
             let Some(run) = read_object(&self.team.store, RESULT, result.object) else { continue };
-            match self.adopt(&result, run, &writable()) {
+            let facts = self.facts_of(&run).filter(|it| declarations.ground(it).is_ok());
+            let Some(facts) = facts else { continue };
+            match self.adopt(&result, (run, facts), &writable()) {
                 Ok(manifest) => return Some((manifest, result.member)),
                 Err(refusal) if closest.as_ref().is_none_or(|(it, _)| refusal.is_closer(it)) => {
                     closest = Some((refusal, result.member));
@@ -114,10 +123,17 @@ impl<'a> SharedCommand<'a> {
         self.team.refusals.lock().remove(&self.name)
     }
 
+    /// Returns the facts from which the ground of a run follows. Members publish only steady ones.
+    fn facts_of(&self, run: &SharedRun) -> Option<Facts> {
+        let ran = run.programs.iter().map(|it| Some(Fact::Ran(self.places.decode(it)?.into())));
+        let others = run.is_probed.then_some(Fact::Probed).into_iter().chain([Fact::Steady]);
+        ran.chain(others.map(Some)).collect()
+    }
+
     fn adopt(
         &self,
         result: &Published,
-        mut run: SharedRun,
+        (mut run, facts): (SharedRun, Facts),
         writable: &BTreeSet<PathBuf>,
     ) -> Result<Manifest, Refusal> {
         let Team { store, sharing, exchange, .. } = self.team;
@@ -140,8 +156,15 @@ impl<'a> SharedCommand<'a> {
         if !exchange.fetch(result, &objects) {
             return Err(Unshareable::OutputsLost.into());
         }
-        Manifest::new(store, seen.into(), changes, run.streams, (run.input_end, 0), usage)
-            .map_err(|error| Unshareable::of_error(error).into())
+        Manifest::new(
+            store,
+            Observed { seen, facts },
+            changes,
+            run.streams,
+            (run.input_end, 0),
+            usage,
+        )
+        .map_err(|error| Unshareable::of_error(error).into())
     }
 
     /// Publishes a result whose changes are on this machine, or returns the reason why it stays here.
@@ -183,7 +206,13 @@ impl<'a> SharedCommand<'a> {
         }
         let changes = changes.into_iter().map(|(path, change)| (self.places.encode(&path), change));
         let (identity, input_end) = (Identity::of(&self.places), manifest.input_end);
-        let run = SharedRun { identity, part, changes: changes.collect(), streams, input_end };
+        let programs = observed.facts.iter().filter_map(|fact| match fact {
+            Fact::Ran(file) => Some(self.places.encode(file.as_os_str())),
+            _ => None,
+        });
+        let (programs, is_probed) = (programs.collect(), observed.facts.contains(&Fact::Probed));
+        let changes = changes.collect();
+        let run = SharedRun { identity, part, changes, streams, input_end, programs, is_probed };
         let bytes = codec::encode(RESULT, &run).map_err(Unshareable::of_error)?;
         self.team.publish(self.name, TAG, &bytes).map_err(Unshareable::of_error)
     }

@@ -286,12 +286,12 @@ impl Context<'_> {
                 }
                 Fact::Ran(_)
                 | Fact::Probed
-                | Fact::Script(_)
                 | Fact::VariablesSeen
                 | Fact::AnyVariable
                 | Fact::Environment(..)
                 | Fact::Wrote(_)
-                | Fact::Finding(_) => {}
+                | Fact::Steady
+                | Fact::Declared => {}
                 Fact::Word(path) => {
                     let real = path.canonicalize().unwrap_or_else(|_| path.clone());
                     if !all

@@ -123,7 +123,7 @@ fn command_targets(
     args: &SubmitArgs,
     settings: &SendSettings,
 ) -> Result<Targets, CliError> {
-    let planned = run::plan(&args.declared, &args.command, store)?;
+    let (planned, _) = run::plan(&args.declared, &args.command, store)?;
     let thunk = run::put(store, &planned, |note| stderr::write_line(format_args!("mesh: {note}")))?;
     if let Some(reason) = withheld::of_sandbox(store, &args.declared, (thunk, &planned), settings)?
     {

@@ -35,6 +35,9 @@ use crate::name::{Digest, OutputRef, Tag, ThunkName, ValueName};
 use crate::path::AbsPath;
 use crate::relocation::PREPROCESSED;
 
+/// Variable of a thunk that nobody will ask for again, because a random number makes it unlike all others.
+pub const NONCE_VARIABLE: &str = "MESH_NONCE";
+
 /// One valid step of work. [`Thunk::spec`] returns its parts.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 #[serde(try_from = "ThunkSpec")]
@@ -65,6 +68,11 @@ impl Thunk {
                 Source::Value(_) => None,
             })
             .collect()
+    }
+
+    /// Returns true if its result serves only the call that made it. Such a result is neither published nor copied.
+    pub fn is_for_one_call(&self) -> bool {
+        self.0.function.environment.contains_key(NONCE_VARIABLE)
     }
 
     /// Returns the tree at `/`, which has the programs and libraries of the thunk's tool.
