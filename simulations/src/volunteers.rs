@@ -200,8 +200,15 @@ impl Simulation {
     fn claim(&mut self, number: u8) {
         let name = Cohort::name(TicketId([number % self.pool.tickets; 16]), "volunteer");
         let (mesh, roles) = (MeshId([0; 32]), Roles::VOLUNTEER);
-        let grant =
-            Grant { mesh, peer: peer(number), roles, name, issued_s: 0, expires_s: u64::MAX };
+        let grant = Grant {
+            mesh,
+            peer: peer(number),
+            roles,
+            name,
+            issued_s: 0,
+            expires_s: u64::MAX,
+            ticket: None,
+        };
         let open = Open {
             capabilities: MACHINE,
             window: Window { slots: 1, prefetch: 0 },

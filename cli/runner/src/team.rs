@@ -26,10 +26,10 @@ impl Exchange for ThroughNode {
         let Ok(Some(Reply::Results(all))) = ask(&self.0, &Request::FindResults(name)) else {
             return Vec::new();
         };
-        let accepted = all
-            .into_iter()
-            .filter(|(peer, name, _)| self.1.audience.accepts_results_of(*peer, name));
-        accepted.map(|(peer, member, object)| Published { peer, member, object }).collect()
+        let accepted = all.into_iter().filter(|(peer, name, ticket, _)| {
+            self.1.audience.accepts_results_of(*peer, name, *ticket)
+        });
+        accepted.map(|(peer, member, _, object)| Published { peer, member, object }).collect()
     }
 
     fn fetch(&self, result: &Published, objects: &[Digest]) -> bool {

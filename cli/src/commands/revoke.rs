@@ -1,27 +1,57 @@
 //! `mesh revoke`
 
 use mesh_node::control::{MemberInfo, Request};
-use mesh_node::net::membership::Membership;
+use mesh_node::net::membership::{Membership, now_s};
 use mesh_protocol::limits;
+use mesh_protocol::membership::Holders;
+use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::admission::{Cohort, Roles, Ticket, TicketId};
 
 use super::{members, request_node, tickets};
 use crate::args::RevokeArgs;
 use crate::config::home;
 use crate::error::CliError;
+use crate::exit;
 use crate::ui::stderr;
 
 pub(crate) fn run(args: &RevokeArgs) -> Result<(), CliError> {
     let found = members::find_known(&args.peer);
     if let Some(ticket) = ticket_meant_by(&args.peer).filter(|_| found.is_err()) {
-        request_node(&Request::Revoke(ticket.as_peer()))?;
-        stderr::write_line(format_args!(
-            "mesh: revoked the ticket {:08x}, its jobs, and their results",
-            ticket.0
-        ));
-        return Ok(());
+        return revoke_ticket(ticket);
     }
-    let (revoked, admin) = found?;
+    let (revoked, name) = found?;
+    revoke_member(revoked, &name)
+}
+
+fn revoke_ticket(ticket: Cohort) -> Result<(), CliError> {
+    let membership = Membership::open(&home::directory()?)?;
+    let own = membership.as_ref().and_then(|it| it.certificate());
+    if own.is_some_and(|own| own.member.grant.known_ticket() == Some(ticket)) {
+        let error = CliError::new(exit::USAGE, "this machine has joined with that ticket");
+        return Err(error.hint("revoke it on another admin"));
+    }
+    // The revocation removes them from the list of members.
+    let holders = membership.map_or_default(|it| Holders::of(&it, ticket, now_s()));
+    request_node(&Request::Revoke(ticket.as_peer()))?;
+    stderr::write_line(format_args!(
+        "mesh: revoked the ticket {:08x}, the machines that have joined with it, and their results",
+        ticket.0
+    ));
+    holders.known.iter().try_for_each(|(peer, name)| revoke_member(*peer, name))?;
+    for (peer, name) in &holders.unknown {
+        stderr::write_line(format_args!(
+            "mesh: {name} ({peer}) stays a member, because its certificate names no ticket"
+        ));
+    }
+    if !holders.unknown.is_empty() {
+        stderr::write_line(
+            "hint: if one of them has joined with this ticket, run `mesh revoke` with its name",
+        );
+    }
+    Ok(())
+}
+
+fn revoke_member(revoked: PeerId, admin: &str) -> Result<(), CliError> {
     let roles = members::find(&revoked.to_string()).ok().map(|it| it.roles);
     let before = members::peers()?.members;
     request_node(&Request::Revoke(revoked))?;

@@ -5,6 +5,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::tree::Tree;
+use mesh_protocol::wire::admission::Cohort;
 use mesh_protocol::wire::records::RecordKey;
 
 use super::ObjectLocations;
@@ -35,7 +36,10 @@ pub(super) async fn find(node: &Node, key: RecordKey) -> ObjectLocations {
 }
 
 /// Fetches the results that trusted members share under a name.
-pub(super) async fn results(node: &Node, name: ThunkName) -> Vec<(PeerId, String, Digest)> {
+pub(super) async fn results(
+    node: &Node,
+    name: ThunkName,
+) -> Vec<(PeerId, String, Option<Cohort>, Digest)> {
     let rule = Acceptance { audience: None, proven: node.leasing().trusted().await };
     node.records().find_results(name, &rule).await
 }

@@ -34,7 +34,7 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::offload::Slots;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Span;
-use mesh_protocol::wire::admission::{MeshId, Roles, Ticket, TicketId};
+use mesh_protocol::wire::admission::{Cohort, MeshId, Roles, Ticket, TicketId};
 use mesh_protocol::wire::cache_use::CacheUse;
 use mesh_protocol::wire::copies::RunMark;
 use mesh_protocol::wire::records::RecordKey;
@@ -206,7 +206,7 @@ pub enum Reply {
     /// True if the ticket was redeemed, false if it had nothing new; or the reason for the failure.
     Redeemed(Result<bool, String>),
     /// Shared results, which are now in the store, each after the id and the name of its publisher.
-    Results(Vec<(PeerId, String, Digest)>),
+    Results(Vec<(PeerId, String, Option<Cohort>, Digest)>),
 }
 
 /// Locations of an object, and its reduction if it is a thunk.

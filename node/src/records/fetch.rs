@@ -8,7 +8,7 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::copies::window;
 use mesh_protocol::records::{Closest, Target};
 use mesh_protocol::thunk::Reduction;
-use mesh_protocol::wire::admission::{Cohort, Roles};
+use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::records::RecordKey;
 use mesh_store::{Builder, StoreError};
 
@@ -51,17 +51,15 @@ impl RecordsState {
         &self,
         Accepted { reduction, known, .. }: &Accepted,
     ) -> Result<(), StoreError> {
-        let (name, copy) = (self.name_of_signer(known).unwrap_or_default(), known.attestation());
-        if let Some((copies, copy)) =
-            self.copies.get().zip(copy.filter(|_| Cohort::in_name(&name).is_some()))
+        let unlisted = || Builder::named(known.signer(), String::new(), None);
+        let builder = self.builder_of(known).unwrap_or_else(unlisted);
+        if let Some((copies, copy)) = self.copies.get().zip(known.attestation())
+            && builder.is_job
         {
             copies.keep_fetched(&self.store, copy);
         }
         if known.signer() != self.own {
-            let admin = copy.and_then(|it| it.builder.signer());
-            self.store
-                .copies()
-                .set_builder(reduction, &Builder::new(known.signer(), name, admin))?;
+            self.store.copies().set_builder(reduction, &builder)?;
         }
         self.store.record(reduction)
     }

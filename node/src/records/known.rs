@@ -9,6 +9,7 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::wire::copies::Attestation;
 use mesh_protocol::wire::records::{Fact, Record};
+use mesh_store::Builder;
 
 use super::RecordsState;
 use crate::leasing::peer_of;
@@ -88,11 +89,14 @@ impl RecordsState {
         all.map(|copy| Known::Copy(self.own, Arc::new(copy))).collect()
     }
 
-    /// Returns the name of the member that has signed an answer.
-    pub(super) fn name_of_signer(&self, known: &Known) -> Option<String> {
+    /// Returns the member that has signed an answer.
+    pub(super) fn builder_of(&self, known: &Known) -> Option<Builder> {
         match known {
-            Known::Record(record) => self.name_of(record.statement.publisher),
-            Known::Copy(_, copy) => Some(copy.builder.member.grant.name.clone()),
+            Known::Record(record) => {
+                let swarm = self.copies.get()?.swarm();
+                swarm.certificate_of(record.statement.publisher).as_ref().map(Builder::of)
+            }
+            Known::Copy(_, copy) => Some(Builder::of(&copy.builder)),
         }
     }
 
@@ -115,7 +119,8 @@ impl RecordsState {
             // The publisher of a record may only have used the result.
             let has_built = worker.is_none() || matches!(known, Known::Copy(..));
             let admits = |peer| self.name_of(peer).is_some_and(|it| lists.admits(peer, &it, false));
-            self.name_of_signer(known).is_some_and(|name| lists.accepts_results_of(signer, &name))
+            self.builder_of(known)
+                .is_some_and(|it| lists.accepts_results_of(signer, &it.name, it.ticket))
                 && (has_built || lists.builders.is_none())
                 && (!lists.has_lists() || worker.is_none_or(admits))
         });

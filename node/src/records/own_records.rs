@@ -6,7 +6,6 @@ use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::thunk::Reduction;
-use mesh_protocol::wire::admission::Cohort;
 use mesh_protocol::wire::records::{Fact, Record, RecordKey, Statement};
 use mesh_store::{Store, StoreError};
 
@@ -76,8 +75,7 @@ impl RecordsState {
                 let is_of_ticket = |it: &Reduction| {
                     let builder = self.store.copies().builder_of(it);
                     let other = builder.map(|it| it.filter(|it| it.peer != self.own));
-                    other
-                        .map_or(true, |it| it.is_some_and(|it| Cohort::in_name(&it.name).is_some()))
+                    other.map_or(true, |it| it.is_some_and(|it| it.is_job))
                 };
                 Fact::Reduced(Box::new(self.own_reduction(thunk).filter(|it| !is_of_ticket(it))?))
             }

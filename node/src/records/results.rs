@@ -14,6 +14,7 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::{KEPT_RESULT, Target, is_name_of_results};
 use mesh_protocol::thunk::{OutputObject, Reduction};
 use mesh_protocol::time::Span;
+use mesh_protocol::wire::admission::Cohort;
 use mesh_protocol::wire::records::{Fact, Record, RecordKey, RecordRequest, RecordResponse};
 
 use super::{Acceptance, Known, Records, RecordsState};
@@ -21,13 +22,13 @@ use crate::in_place::in_place;
 use crate::transfer::Sources;
 
 impl Records {
-    /// Fetches the results that other members have published under a name, and returns each after the id and the name of
+    /// Fetches the results that other members have published under a name, and returns each after the id, the name and the ticket of
     /// its publisher, the latest first.
     pub(crate) async fn find_results(
         &self,
         name: ThunkName,
         rule: &Acceptance,
-    ) -> Vec<(PeerId, String, Digest)> {
+    ) -> Vec<(PeerId, String, Option<Cohort>, Digest)> {
         let (key, shared) = (RecordKey::Reduction(name), &self.shared);
         let mut answers = self.look_up_at(key, None).await;
         answers.extend(in_place(|| shared.kept_records(key)).into_iter().map(Known::Record));
@@ -56,8 +57,10 @@ impl Records {
                     Sources { origin: is_source.then_some(holder), hints: hints.collect() };
                 let fetched = shared.transfers.fetch([object].into(), &sources);
                 within(limits::RESULTS_TIMEOUT, fetched).await?.ok()?;
-                let member = shared.name_of_signer(known).unwrap_or_else(|| publisher.to_string());
-                Some((publisher, member, object.digest()))
+                let (member, ticket) = shared
+                    .builder_of(known)
+                    .map_or_else(|| (publisher.to_string(), None), |it| (it.name, it.ticket));
+                Some((publisher, member, ticket, object.digest()))
             })
         });
         join_all(all).await.into_iter().flatten().collect()

@@ -427,7 +427,7 @@ impl<'a> JobLoop<'a> {
             }
         }));
         let store = self.submissions.parts.store.clone();
-        let (tally, name) = (self.tally.clone(), self.submissions.parts.swarm.own_name());
+        let (tally, name) = (self.tally.clone(), self.submissions.parts.swarm.name());
         let forced = force(store, driver.clone(), tally, id, (self.own, name), self.may_resign);
         let is_changed = self.charter.as_ref().is_some_and(|it| it.lineup.generation > 0);
         // This node may have missed results of an earlier leader, which another keeper has copied.

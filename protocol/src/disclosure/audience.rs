@@ -93,10 +93,10 @@ impl Audience {
         Readers { allowed: self.allowed.clone(), denied: self.denied.clone() }
     }
 
-    /// Returns true if the project uses the stored results of a trusted member.
-    pub fn accepts_results_of(&self, peer: PeerId, name: &str) -> bool {
+    /// Returns true if the project uses the stored results of a trusted member, which has joined with this ticket.
+    pub fn accepts_results_of(&self, peer: PeerId, name: &str, ticket: Option<Cohort>) -> bool {
         let Some(builders) = &self.builders else { return self.admits(peer, name, false) };
-        let has_ticket = builders.iter().any(|ticket| Cohort::is_in_name(ticket, name));
+        let has_ticket = ticket.is_some_and(|ticket| builders.iter().any(|id| ticket.has_id(id)));
         !is_in(&self.denied, peer, name) && (has_ticket || is_in(builders, peer, name))
     }
 
@@ -147,12 +147,17 @@ mod tests {
         let peer = PeerId([1; 32]);
         let list = |texts: &[&str]| Some(texts.iter().map(|it| (*it).to_owned()).collect());
         let workers = Audience { allowed: list(&["lab"]), ..Audience::default() };
-        assert!(workers.accepts_results_of(peer, "lab") && !workers.accepts_results_of(peer, "ci"));
+        assert!(workers.accepts_results_of(peer, "lab", None));
+        assert!(!workers.accepts_results_of(peer, "ci", None));
         let named = Audience { builders: list(&["ci", "1f0c9a3e77"]), ..workers };
-        for (name, is_accepted) in
-            [("ci", true), ("job@1f0c9a3e", true), ("lab", false), ("ci@00000000", false)]
-        {
-            assert_eq!(named.accepts_results_of(peer, name), is_accepted, "{name}");
+        for (name, ticket, is_accepted) in [
+            ("ci", 0, true),
+            ("job", 0x1f0c_9a3e, true),
+            ("lab", 0, false),
+            ("ci@1f0c9a3e", 0, false),
+        ] {
+            let ticket = Some(Cohort(ticket));
+            assert_eq!(named.accepts_results_of(peer, name, ticket), is_accepted, "{name}");
         }
     }
 

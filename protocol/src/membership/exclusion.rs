@@ -36,9 +36,11 @@ impl<K: SigningKey> Registry<K> {
         self.has_signed_exclusion().then_some(RevokedBy::Signed).or_else(word)
     }
 
-    /// Returns true if this node has a revocation of itself, or of the admin that admitted it.
+    /// Returns true if this node has a revocation of itself, of its ticket, or of the admin that admitted it.
     pub(super) fn has_signed_exclusion(&self) -> bool {
+        let ticket = self.certificate().and_then(|own| own.member.grant.known_ticket());
         self.is_revoked(self.own)
+            || ticket.is_some_and(|ticket| self.is_revoked(ticket.as_peer()))
             || self.admitted_by().is_some_and(|admin| self.is_revoked(admin.peer))
     }
 

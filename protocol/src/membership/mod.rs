@@ -24,6 +24,7 @@ mod exclusion;
 mod farewells;
 #[cfg(test)]
 pub(crate) mod fixtures;
+mod holders;
 mod members;
 mod renewal;
 pub mod renewals;
@@ -42,6 +43,7 @@ use thiserror::Error;
 
 pub use self::deputies::Deputies;
 pub use self::exclusion::RevokedBy;
+pub use self::holders::Holders;
 pub use self::members::Member;
 pub use self::renewal::RenewalTimer;
 pub use self::standing::Standing;
@@ -282,7 +284,7 @@ impl<K: SigningKey> Registry<K> {
     fn grant(&self, peer: PeerId, roles: Roles, name: &str, now_s: u64, life: Span) -> Grant {
         let expires_s = now_s.saturating_add(life.s());
         let name = clean_name(name);
-        Grant { mesh: self.state.mesh, peer, roles, name, issued_s: now_s, expires_s }
+        Grant { mesh: self.state.mesh, peer, roles, name, issued_s: now_s, expires_s, ticket: None }
     }
 
     fn certify(&self, grant: Grant, now_s: u64) -> Result<Certificate, Denied> {
@@ -312,10 +314,10 @@ impl<K: SigningKey> PeerRegistry for Registry<K> {
     }
 
     fn excludes(&self, certificate: &Certificate) -> bool {
-        let ticket = Cohort::in_name(&certificate.member.grant.name).map(Cohort::as_peer);
-        let peers =
-            [Some(certificate.peer()), certificate.signer(), self.sponsor(certificate), ticket];
-        peers.into_iter().flatten().any(|peer| self.is_revoked(peer))
+        let chain = certificate.admin.iter().chain([&certificate.member]);
+        let tickets = chain.filter_map(|it| it.grant.known_ticket().map(Cohort::as_peer));
+        let peers = [Some(certificate.peer()), certificate.signer(), self.sponsor(certificate)];
+        peers.into_iter().flatten().chain(tickets).any(|peer| self.is_revoked(peer))
             || self.has_conviction(certificate)
     }
 

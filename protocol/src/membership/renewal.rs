@@ -9,7 +9,7 @@ use super::{Member, Registry, SigningKey, Standing, life};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::time::Span;
-use crate::wire::admission::{Certificate, Grant, PeerRegistry as _, Roles};
+use crate::wire::admission::{Certificate, Cohort, Grant, PeerRegistry as _, Roles};
 use crate::wire::upkeep::{Declined, RenewalRequest};
 
 /// Returns the time by which a renewal at this moment would extend a certificate, in seconds.
@@ -19,7 +19,7 @@ fn gain_s(certificate: &Certificate, now_s: u64) -> u64 {
 }
 
 /// Returns true if the member has the key of the mesh, which gives only its own holder so long a certificate.
-fn is_founder(member: &Member, now_s: u64) -> bool {
+pub(super) fn is_founder(member: &Member, now_s: u64) -> bool {
     member.certificate.expires_s().saturating_sub(now_s) > 2 * limits::ADMIN_LIFE.s()
 }
 
@@ -142,7 +142,9 @@ impl<K: SigningKey> Registry<K> {
             return Err(Declined::Invalid);
         }
         let sponsors = [self.sponsor(origin), self.sponsor(certificate)];
-        if sponsors.into_iter().flatten().chain([peer]).any(|it| self.is_revoked(it)) {
+        let ticket = origin.member.grant.known_ticket().map(Cohort::as_peer);
+        if sponsors.into_iter().chain([Some(peer), ticket]).flatten().any(|it| self.is_revoked(it))
+        {
             return Err(Declined::Revoked);
         }
         let known = self.contact(peer).map(|member| &member.certificate);

@@ -247,6 +247,68 @@ fn a_name_can_show_only_the_ticket_that_has_admitted_it() {
     }
 }
 
+/// Returns the certificate as it is signed without a ticket.
+fn unbound(founder: &Node, certificate: &Certificate) -> Certificate {
+    founder.certify(Grant { ticket: None, ..certificate.member.grant.clone() }, day(0)).unwrap()
+}
+
+#[test]
+fn the_revocation_of_a_ticket_reaches_all_that_came_by_it_whatever_their_names() {
+    let [mut founder, mut witness, _] = admins();
+    let kinds = [Roles::WORKER, Roles::SUBMITTER, Roles::MEMBER, Roles::ADMIN, Roles::VOLUNTEER];
+    let lifetimes = [None, Some(Span::from_s(3600))];
+    let all = kinds.into_iter().flat_map(|roles| lifetimes.map(|lifetime| (roles, lifetime)));
+    for (key, (roles, lifetime)) in (10..).zip(all) {
+        let ticket = ticket(&mut founder, roles, day(0));
+        let cohort = Cohort::of_ticket(ticket.secret.id());
+        let mut new = Registry::invited(TestKey(key), ticket, "runner7", lifetime);
+        redeem(&mut new, &mut founder, day(0));
+        let mut shown = vec![own(&new)];
+        if let Some(request) = new.renewal_request(day(100)) {
+            shown.push(founder.renew(new.own, &request, day(100)).unwrap());
+        }
+        if roles == Roles::ADMIN {
+            shown.push(own(&admit(&mut new, key + 100, Roles::MEMBER)));
+        }
+        assert!(shown.iter().all(|it| !witness.excludes(it)));
+        let revocation = founder.revoke(cohort.as_peer(), day(1)).unwrap();
+        witness.learn_revocation(&revocation);
+        new.learn_revocation(&revocation);
+        assert!(shown.iter().all(|it| witness.excludes(it)), "{roles} {lifetime:?}");
+        assert_eq!(new.revoked_by(), Some(RevokedBy::Signed));
+        let request = new.renewal_request(day(100));
+        assert!(request.is_none_or(|it| founder.renew(new.own, &it, day(100)).is_err()));
+    }
+}
+
+#[test]
+fn the_holders_of_a_ticket_are_known_to_its_issuer_and_suspects_for_other_admins() {
+    let [mut founder, mut other, _] = admins();
+    let terms = (Roles::MEMBER, 9, Span::MAX);
+    let leaked = founder.invite(Secret([99; 32]), terms, vec![], day(0)).unwrap();
+    let (id, job) = (leaked.secret.id(), Some(Span::from_s(3600)));
+    let joiners = [("lab", None), ("job", job), ("old", None), ("old job", job), ("moved", None)];
+    for (key, (name, lifetime)) in (10..).zip(joiners) {
+        let mut granted = founder.redeem(id, PeerId([key; 32]), (name, lifetime), day(0)).unwrap();
+        if name.starts_with("old") {
+            granted = unbound(&founder, &granted);
+            let issued = founder.state.issued.get_mut(&id).unwrap();
+            issued.redeemed.insert(granted.peer(), granted.clone());
+        } else if name == "moved" {
+            let next = ticket(&mut founder, Roles::MEMBER, day(0)).secret.id();
+            granted = founder.redeem(next, granted.peer(), (name, None), day(1)).unwrap();
+        }
+        founder.add_connected(granted.clone(), day(0));
+        other.add_connected(granted, day(0));
+    }
+    let names = |admin: &Node| {
+        let Holders { known, unknown } = Holders::of(admin, Cohort::of_ticket(id), day(0));
+        [known, unknown].map(|it| Vec::from_iter(it.into_values()).join(", "))
+    };
+    assert_eq!(names(&founder), ["lab, old, old job", ""]);
+    assert_eq!(names(&other), ["lab", "old, old job"]);
+}
+
 #[test]
 fn a_conviction_of_a_trusted_member_excludes_only_a_volunteer() {
     let mut founder = founder();

@@ -159,6 +159,7 @@ impl<K: SigningKey> Registry<K> {
         let shows_ticket = is_volunteer || Cohort::is_requested(name);
         let name = if shows_ticket { Cohort::name(ticket, name) } else { name.to_owned() };
         let mut grant = self.grant(peer, issued.roles, &name, now_s, life);
+        grant.ticket = Some(Cohort::of_ticket(ticket));
         // Must be later than the farewell, even within the same second.
         grant.issued_s = grant.issued_s.max(left.map_or(0, |farewell| farewell.at_s + 1));
         // Must also be later than an earlier admission, which it replaces, unless a wrong clock dated that.

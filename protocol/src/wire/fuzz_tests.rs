@@ -86,14 +86,21 @@ const KINDS: &[Kind] = &[
 
 fn grants() -> impl Strategy<Value = SignedGrant> {
     let roles = prop_oneof![Just(Roles::WORKER), Just(Roles::MEMBER), Just(Roles::ADMIN)];
-    let grant = (any::<[u8; 32]>(), any::<[u8; 32]>(), roles, "[a-z]{1,20}", any::<(u64, u64)>());
-    let grant = grant.prop_map(|(mesh, peer, roles, name, (issued_s, expires_s))| Grant {
+    let grant = (
+        any::<[u8; 32]>(),
+        any::<[u8; 32]>(),
+        roles,
+        "[a-z]{1,20}",
+        any::<(u64, u64, Option<u32>)>(),
+    );
+    let grant = grant.prop_map(|(mesh, peer, roles, name, (issued_s, expires_s, ticket))| Grant {
         mesh: MeshId(mesh),
         peer: PeerId(peer),
         roles,
         name,
         issued_s,
         expires_s,
+        ticket: ticket.map(Cohort),
     });
     (grant, any::<[[u8; 32]; 2]>()).prop_map(|(grant, signature)| SignedGrant { grant, signature })
 }

@@ -82,7 +82,8 @@ fn devices() -> Devices {
 
 fn grant(byte: u8, roles: Roles) -> SignedGrant {
     let (peer, name) = (peer(byte), "desk".to_owned());
-    let grant = Grant { mesh: MESH, peer, roles, name, issued_s: 1000, expires_s: 2000 };
+    let grant =
+        Grant { mesh: MESH, peer, roles, name, issued_s: 1000, expires_s: 2000, ticket: None };
     SignedGrant { grant, signature: SIGNATURE }
 }
 

@@ -119,6 +119,7 @@ impl Membership {
             name: Cohort::name(ticket, "volunteer"),
             issued_s: 0,
             expires_s: u64::MAX,
+            ticket: None,
         };
         lease::Input::OpenedBy(stream, Box::new(grant), open)
     }

@@ -159,6 +159,7 @@ impl Build<'_> {
             name: Cohort::name(TicketId([0; 16]), "volunteer"),
             issued_s: 0,
             expires_s: u64::MAX,
+            ticket: None,
         };
         let window = Window { slots: volunteer.slots, prefetch: 0 };
         let open = Open { capabilities: MACHINE, window, holds: BTreeSet::new() };

@@ -6,7 +6,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Reduction;
-use mesh_protocol::wire::admission::Certificate;
+use mesh_protocol::wire::admission::{Certificate, Cohort};
 use mesh_protocol::wire::copies::{Attestation, CopyId, RunMark};
 use mesh_protocol::wire::summaries::{BriefId, Day, Summary, day_of};
 
@@ -21,7 +21,10 @@ use crate::sys;
 const MEMBER: &str = "member";
 
 const READERS: Format = Format { magic: *b"\x89MREADR\x01", bytes_max: limits::RECORD_BYTES };
-const BUILDER: Format = Format { magic: *b"\x89MBUILD\x01", bytes_max: limits::RECORD_BYTES };
+const BUILDER: Format = Format { magic: *b"\x89MBUILD\x02", bytes_max: limits::RECORD_BYTES };
+
+/// Format of a builder whose ticket is at most in its name.
+const BUILDER_1: Format = Format { magic: *b"\x89MBUILD\x01", ..BUILDER };
 
 /// The member from whose word a result has entered the memo.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -29,31 +32,45 @@ const BUILDER: Format = Format { magic: *b"\x89MBUILD\x01", bytes_max: limits::R
 pub struct Builder {
     /// Its id.
     pub peer: PeerId,
-    /// Its name, which may have the id of its ticket.
+    /// Its name.
     pub name: String,
     /// The admin that has signed its certificate, if that is known.
     pub admin: Option<PeerId>,
+    /// The ticket that has admitted it, if that is known.
+    pub ticket: Option<Cohort>,
+    /// True if only the revocation of its ticket can reach it, as for a job of CI.
+    pub is_job: bool,
 }
 
 impl Builder {
-    /// Returns the builder with these fields.
-    pub fn new(peer: PeerId, name: String, admin: Option<PeerId>) -> Self {
-        Self { peer, name, admin }
-    }
-
     /// Returns the holder of a certificate.
     pub fn of(certificate: &Certificate) -> Self {
-        Self::new(certificate.peer(), certificate.member.grant.name.clone(), certificate.signer())
+        let grant = &certificate.member.grant;
+        Self {
+            ticket: grant.known_ticket(),
+            is_job: grant.is_ephemeral() || Cohort::in_name(&grant.name).is_some(),
+            ..Self::named(certificate.peer(), grant.name.clone(), certificate.signer())
+        }
+    }
+
+    /// Returns a builder whose certificate is not at hand.
+    pub fn named(peer: PeerId, name: String, admin: Option<PeerId>) -> Self {
+        let ticket = Cohort::in_name(&name);
+        Self { peer, name, admin, ticket, is_job: ticket.is_some() }
     }
 
     /// Returns its stored form.
     pub fn encode(&self) -> Result<Vec<u8>, CodecError> {
-        codec::encode(BUILDER, &(self.peer, &self.name, self.admin))
+        codec::encode(BUILDER, &(self.peer, &self.name, self.admin, self.ticket, self.is_job))
     }
 
     /// Returns `None` unless the bytes are a stored builder.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        codec::decode(BUILDER, bytes).ok().map(|(peer, name, admin)| Self { peer, name, admin })
+        if let Ok((peer, name, admin)) = codec::decode(BUILDER_1, bytes) {
+            return Some(Self::named(peer, name, admin));
+        }
+        let (peer, name, admin, ticket, is_job) = codec::decode(BUILDER, bytes).ok()?;
+        Some(Self { peer, name, admin, ticket, is_job })
     }
 }
 

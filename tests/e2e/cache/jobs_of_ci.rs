@@ -250,6 +250,27 @@ fn neither_its_runner_nor_an_archive_keeps_the_results_of_a_revoked_ticket() {
 }
 
 #[test]
+fn the_revocation_of_a_ticket_reaches_jobs_and_members_that_have_named_themselves() {
+    let (members, checkouts) = (idle_members(1), Checkouts::new());
+    let (admin, runner, lasting) = (members.home(0), on_loopback(), on_loopback());
+    let ticket = admin.ok(["invite", "--uses", "3"]);
+    let mut node = NodeProcess::join(&lasting, &[&ticket, "--name", "lab", "--slots", "0"]);
+    node.wait_for_line("n0 connected");
+    checkouts.units("job", 2);
+    let join = format!("MESH_TICKET={ticket} mesh join --ephemeral --detach --name runner7");
+    checkouts.said(&runner, ".", &join);
+    assert_eq!(checkouts.counts(&runner, "job", MAKE), (2, 0));
+    runner.ok(["stop"]);
+    assert_eq!(checkouts.build_units(admin, "own", 2), (0, 2));
+
+    let said = admin.run(["revoke", &ticket]).stderr;
+    assert!(said.contains("mesh: revoked lab (") && !said.contains("stays a member"), "{said}");
+    let predict = || checkouts.said(admin, "own", "mesh explain -- cc -c -o u0.o u0.c");
+    wait_until("the revocation", || predict().contains("The call would run"));
+    wait_until("the notification", || lasting.run(["status"]).stdout.contains("revoked"));
+}
+
+#[test]
 fn the_node_of_a_job_ends_when_its_home_is_removed() {
     let (members, checkouts, runner) = (idle_members(1), Checkouts::new(), on_loopback());
     let (ticket, home) = (members.home(0).ok(["invite"]), checkouts.path("job"));

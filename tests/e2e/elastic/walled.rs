@@ -138,58 +138,6 @@ fn a_confined_worker_builds_only_for_those_who_accept_it() {
 }
 
 #[test]
-fn a_worker_of_release_0_3_0_only_compiles_and_its_other_results_run_again() {
-    let old = target().join("released/0.3.0/mesh");
-    if !old.exists() {
-        return skip::missing("an earlier release is not built: run tests/prepare/released");
-    } else if cfg!(not(target_arch = "x86_64")) {
-        return skip::unable("paths are mapped only on x86-64");
-    }
-    let (home, of_worker) = (MeshHome::new(), MeshHome::new());
-    let join = |home: &MeshHome, words: &[&str]| {
-        let mut command = with_parent("TERM", &old);
-        command.args([
-            "join",
-            "--no-mdns",
-            "--listen=/ip4/127.0.0.1/tcp/0",
-            "--guest-priority=normal",
-        ]);
-        NodeProcess::start(command.args(words).env("MESH_HOME", home.home()))
-    };
-    let worker = |node: &mut NodeProcess, name: &str| {
-        wait_until("the node", || home.run(["invite"]).code == Some(0));
-        let worker = join(
-            &of_worker,
-            &[&home.ok(["invite"]), "--ephemeral", "--engine=mapped", "--name", name],
-        );
-        node.wait_for_line(&format!("{name} connected"));
-        worker
-    };
-    // Only a sandbox has process numbers of its own.
-    let number = || {
-        run(&mut script(
-            &home,
-            of_worker.home(),
-            "mesh run --remote-only -i /bin/sh -- sh -c 'echo $$'",
-        ))
-        .ok()
-    };
-    home.ok(["init"]);
-    let mut node = join(&home, &["--min-isolation=mapped"]);
-    let first = worker(&mut node, "first");
-    assert_ne!(number(), "2");
-    first.interrupt();
-    node.interrupt();
-
-    let mut node = NodeProcess::join(&home, &["--min-isolation=mapped"]);
-    let _second = worker(&mut node, "second");
-    assert_eq!(number(), "2");
-    let project = Project::units(2);
-    let build = leasing::start(&project, &home, &["--slots", "0"], "make -j2 ROUND=1");
-    assert_eq!(leasing::elsewhere(&leasing::end(&project, build).1), (2, 1));
-}
-
-#[test]
 fn paths_are_not_mapped_on_a_machine_that_lasts() {
     let home = MeshHome::new();
     home.ok(["init"]);

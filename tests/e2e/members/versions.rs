@@ -4,9 +4,9 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 
-use mesh_tests::{MeshHome, NodeProcess, Project, finished, skip};
+use mesh_tests::{MeshHome, NodeProcess, skip};
 
-use crate::scheduling::leasing::{self, Cluster};
+use crate::scheduling::leasing::Cluster;
 
 /// A node of another version. It answers each request in its own format, and exits on `SIGTERM`.
 const OTHER: &str = r"
@@ -108,45 +108,4 @@ fn nodes_of_two_versions_work_together_or_say_which_to_upgrade() {
     assert_eq!(desk.ok(["run", "--remote-only", "-i", "/bin/sh", "--", "echo", "hi"]), "hi");
     assert!(desk.ok(["peers"]).contains(&next));
     worker.interrupt();
-}
-
-#[test]
-fn nodes_of_earlier_releases_work_in_both_directions_beside_mapped_paths() {
-    work_with("0.2.0", "+mapped");
-    work_with("0.3.0", " mapped");
-}
-
-/// `mark` is the text with which that release lists a worker with mapped paths.
-fn work_with(version: &str, mark: &str) {
-    let old = mesh_tests::target().join("released").join(version).join("mesh");
-    if !old.exists() {
-        return skip::missing("an earlier release is not built: run tests/prepare/released");
-    }
-    let mut cluster = Cluster::joined(0, "member", &["--min-isolation", "mapped"]);
-    let (of_old, of_walled, project) = (MeshHome::new(), MeshHome::new(), Project::units(4));
-    let old = |words: &[&str]| {
-        let mut command = Command::new(&old);
-        // 0.2.0 refuses the settings of this checkout.
-        command.current_dir(project.directory());
-        command.arg("--with-parent").args(words).env("MESH_HOME", of_old.home());
-        command
-    };
-    let ticket = cluster.home().ok(["invite", "--uses", "2"]);
-    let join = ["join", &ticket, "--name=old", "--no-mdns", "--listen=/ip4/127.0.0.1/tcp/0"];
-    let mut node = NodeProcess::start(&mut old(&join));
-    node.wait_for_line("desk connected");
-    cluster.requester.1.wait_for_line("old connected");
-    let build = leasing::start(&project, cluster.home(), &["--slots", "0"], "make -j4 ROUND=1");
-    assert_eq!(leasing::elsewhere(&leasing::end(&project, build).1), (4, 1));
-
-    let _walled = NodeProcess::join(
-        &of_walled,
-        &[&ticket, "--ephemeral", "--engine=mapped", "--name=walled"],
-    );
-    node.wait_for_line("walled connected");
-    let words = ["run", "--remote-only", "-i", "/bin/sh", "--", "sh", "-c", "echo $$"];
-    // Only a sandbox has process numbers of its own.
-    assert_eq!(finished(old(&words).output().unwrap()).ok(), "2");
-    let peers = finished(old(&["peers"]).output().unwrap()).ok();
-    assert!(peers.lines().any(|it| it.starts_with("connected") && it.contains(mark)), "{peers}");
 }

@@ -80,14 +80,16 @@ fn look_up(home: &Path, name: ThunkName, audience: &Audience) -> Published {
     let Ok(Some(Reply::Results(mut all))) = ask(home, &Request::FindResults(name)) else {
         return Vec::new();
     };
-    all.retain(|(peer, name, _)| {
-        audience.accepts_results_of(*peer, name) || audience.admits(*peer, name, false)
+    all.retain(|(peer, name, ticket, _)| {
+        audience.accepts_results_of(*peer, name, *ticket) || audience.admits(*peer, name, false)
     });
-    let builder = |peer, name: String| Builder {
-        is_accepted: audience.accepts_results_of(peer, &name),
+    let builder = |peer, name: String, ticket| Builder {
+        is_accepted: audience.accepts_results_of(peer, &name, ticket),
         name,
     };
-    all.into_iter().map(|(peer, name, object)| (builder(peer, name), object)).collect()
+    all.into_iter()
+        .map(|(peer, name, ticket, object)| (builder(peer, name, ticket), object))
+        .collect()
 }
 
 fn read(store: &Store, object: Digest) -> Option<Fingerprints> {

@@ -397,9 +397,11 @@ impl SwarmHandle {
         membership.member(peer).map(|member| member.certificate.member.grant.name.clone())
     }
 
-    /// Returns the display name of this node.
-    pub fn own_name(&self) -> String {
-        self.membership.lock().name().to_owned()
+    /// Returns the certificate of this node or of a listed member.
+    pub(crate) fn certificate_of(&self, peer: PeerId) -> Option<Certificate> {
+        let membership = self.membership.lock();
+        let own = membership.certificate().filter(|own| own.peer() == peer);
+        own.or_else(|| Some(&membership.member(peer)?.certificate)).cloned()
     }
 
     /// Waits until the state satisfies `until`, and returns it; `None` if the network ends first.

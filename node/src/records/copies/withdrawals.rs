@@ -96,8 +96,7 @@ pub(super) async fn follow_revocations(store: Store, swarm: SwarmHandle) {
 
 /// Returns true if one of these members or tickets has run or built a result.
 fn is_revoked(revoked: &BTreeSet<PeerId>, result: &Reduction, builder: Option<&Builder>) -> bool {
-    let of_builder =
-        builder.map(|it| [Some(it.peer), it.admin, Cohort::in_name(&it.name).map(Cohort::as_peer)]);
+    let of_builder = builder.map(|it| [Some(it.peer), it.admin, it.ticket.map(Cohort::as_peer)]);
     let mut all = of_builder.into_iter().flatten().chain([peer_of(&result.executor)]);
     all.any(|it| it.is_some_and(|it| revoked.contains(&it)))
 }

@@ -48,7 +48,7 @@ pub trait Verifier {
 
 /// Roles of a member: any combination of worker, submitter and admin, or volunteer alone.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
-pub struct Roles(u8);
+pub struct Roles(pub(super) u8);
 
 impl Roles {
     /// Runs thunks for others.
@@ -60,7 +60,7 @@ impl Roles {
     /// Worker and submitter that also admits and revokes members.
     pub const ADMIN: Self = Self(7);
     /// Stranger that runs the thunks of projects that opt in. It includes no other role, so that no check for one
-    /// passes. Release 0.1.0 refuses its certificate as malformed, and so never talks to it.
+    /// passes.
     pub const VOLUNTEER: Self = Self(8);
 
     /// Returns true if the member may claim thunks.
@@ -106,9 +106,10 @@ impl std::str::FromStr for Roles {
 #[error("unknown role; use worker, submitter, member (both), admin or volunteer")]
 pub struct UnknownRole;
 
-/// The volunteers of one ticket, which count as one. The issuer writes it at the end of their names, as in
-/// `attic@1f0c9a3e`: a grant has no other place for it, and no volunteer can then take the name of a trusted member.
-/// A trusted member gets such a name if it [asks for one](Cohort::is_requested).
+/// The members that have joined with one ticket, by the first 32 bits of its id. Volunteers of one ticket count as one.
+///
+/// The issuer also writes it at the end of their names, as in `attic@1f0c9a3e`, so that no volunteer can take the name of a
+/// trusted member. A trusted member gets such a name if it [asks for one](Cohort::is_requested).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Cohort(pub u32);
 
@@ -147,15 +148,14 @@ impl Cohort {
         PeerId(blake3::derive_key("mesh 1 revoked ticket", &self.0.to_be_bytes()))
     }
 
-    /// Returns true if the name of a member has the ticket whose id begins with this text.
-    pub fn is_in_name(ticket: &str, name: &str) -> bool {
-        let end = name.rsplit_once('@').map(|(_, end)| end);
-        Self::is_requested(name) && end.is_some() && ticket.get(..limits::ID_DIGITS_MIN) == end
+    /// Returns true if a text is the id of the ticket, or enough of its beginning.
+    pub fn has_id(self, id: &str) -> bool {
+        id.get(..limits::ID_DIGITS_MIN) == Some(&format!("{:08x}", self.0))
     }
 }
 
 /// A statement: "this peer is a member of that mesh".
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Grant {
     /// Mesh of the member.
     pub mesh: MeshId,
@@ -169,6 +169,8 @@ pub struct Grant {
     pub issued_s: u64,
     /// End of validity (exclusive), in seconds since 1970.
     pub expires_s: u64,
+    /// Ticket that has admitted the member. The founder has none, and neither have grants that were signed without it.
+    pub ticket: Option<Cohort>,
 }
 
 /// A grant with its signature.
@@ -260,10 +262,14 @@ impl Grant {
         self.expires_s.saturating_sub(self.issued_s) <= limits::EPHEMERAL_LIFE.s()
     }
 
+    /// Returns the ticket that has admitted the member, if the grant or the name in it has one.
+    pub fn known_ticket(&self) -> Option<Cohort> {
+        self.ticket.or_else(|| Cohort::in_name(&self.name))
+    }
+
     /// Returns the ticket of a volunteer; `None` for a trusted member.
     pub fn cohort(&self) -> Option<Cohort> {
-        let number = || u32::from_str_radix(self.name.rsplit_once('@')?.1, 16).ok();
-        (self.roles == Roles::VOLUNTEER).then(|| Cohort(number().unwrap_or(0)))
+        (self.roles == Roles::VOLUNTEER).then(|| self.known_ticket().unwrap_or(Cohort(0)))
     }
 
     /// Returns true for an ephemeral worker or a volunteer. It dials the members itself, is in no roster, and stores no

@@ -22,6 +22,7 @@
 mod certificate;
 mod conviction;
 mod deputies;
+mod grant_encoding;
 mod handshake;
 #[cfg(test)]
 mod tests;
@@ -49,10 +50,10 @@ use crate::limits;
 use crate::peer::PeerId;
 use crate::time::Span;
 
-/// Format of the messages of both ends. Nodes with different versions of it refuse each other, so it
-/// must not change. The protocols above it negotiate their versions for each stream.
+/// Format of the messages of both ends. Nodes with different versions of it refuse each other, and say which one to
+/// upgrade.
 const ADMISSION_FORMAT: Format =
-    Format { magic: *b"\x89MADMIT\x03", bytes_max: limits::ADMISSION_BYTES };
+    Format { magic: *b"\x89MADMIT\x04", bytes_max: limits::ADMISSION_BYTES };
 
 /// Description of a message that breaks a rule.
 const BROKEN: &str = "the message breaks the rules of the admission protocol";

@@ -48,7 +48,7 @@ impl PeerRegistry for Node {
 
 fn grant(peer: PeerId, roles: Roles) -> Grant {
     let (issued_s, expires_s) = (NOW_S - 100, NOW_S + 100);
-    Grant { mesh: MESH, peer, roles, name: "a".to_owned(), issued_s, expires_s }
+    Grant { mesh: MESH, peer, roles, name: "a".to_owned(), issued_s, expires_s, ticket: None }
 }
 
 fn signed(grant: Grant, key: [u8; 32]) -> SignedGrant {

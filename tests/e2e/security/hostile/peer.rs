@@ -87,6 +87,7 @@ impl Knowledge {
             name: "hostile".to_owned(),
             issued_s: now_s - HOUR_S,
             expires_s: now_s + HOUR_S,
+            ticket: None,
         };
         change(&mut grant);
         let signature = self.mesh_key.sign(&grant.signed_bytes().unwrap());

@@ -16,6 +16,7 @@ pub(super) fn grant(number: u64) -> Grant {
         name: Cohort::name(TicketId([number as u8 % 3; 16]), "volunteer"),
         issued_s: 0,
         expires_s: u64::MAX,
+        ticket: None,
     }
 }
 
