@@ -25,6 +25,9 @@ const UNPLACED: &[&[u8]] = &[b"define", b"undef", b"ifdef", b"ifndef", b"else", 
 const NAMED_OPERATORS: &str =
     "and and_eq bitand bitor compl not not_eq or or_eq xor xor_eq defined";
 
+/// Tokens of later standards, at which a lexer may warn.
+const NEW_TOKENS: [&str; 2] = ["<=>", "^^"];
+
 /// Parts of options and pragmas with which a compiler reads comments, blanks or unused macros.
 const READING: &[&str] = &[
     "analyzer",
@@ -182,7 +185,10 @@ fn simple_definition(tokens: &[u8]) -> Option<(&[u8], &[u8])> {
     let (_, rest) = directive(tokens).filter(|(name, _)| *name == b"define")?;
     let name = words(rest).next().filter(|name| rest.trim_ascii_start().starts_with(name))?;
     let is_ordinary = |it: &[u8]| {
-        !it.starts_with(b"_") && !NAMED_OPERATORS.split(' ').any(|known| known.as_bytes() == it)
+        // C++ reserves each name with two underscores in a row.
+        !it.starts_with(b"_")
+            && memmem::find(it, b"__").is_none()
+            && !NAMED_OPERATORS.split(' ').any(|known| known.as_bytes() == it)
     };
     let is_identifier =
         |it: &[u8]| words(it).next() == Some(it) && it[0].is_ascii_alphabetic() && is_ordinary(it);
@@ -210,7 +216,7 @@ fn simple_definition(tokens: &[u8]) -> Option<(&[u8], &[u8])> {
             _ => {
                 part.iter().all(is_usual)
                     && words(part).all(is_ordinary)
-                    && memmem::find(part, b"<=>").is_none()
+                    && NEW_TOKENS.iter().all(|it| memmem::find(part, it.as_bytes()).is_none())
                     && (at == 0 || is_apart(part.first()))
                     && (at + 1 == parts.len() || is_apart(part.last()))
             }
@@ -420,8 +426,48 @@ mod tests {
         for rest in ["A", "lib_EXPORTS 1", "A \"1.2\" \"/x\"", "A(x, y) ((x) + B(y))", "A() 1"] {
             assert!(is_apart(rest), "{rest}");
         }
-        let others = "_A|int|A+1|A(x, x) x|A(...)|A(x) #y|A ##|A 'b|A \"b|A \"b\"c|A and|A __VA_ARGS__|A $|(A)|A(";
+        let others = "_A|A__B|A(x__y)|A ^^|int|A+1|A(x, x) x|A(...)|A(x) #y|A ##|A 'b|A \"b|A \"b\"c|A and|A __VA_ARGS__|A $|(A)|A(";
         assert_eq!(others.split('|').find(|it| is_apart(it)), None);
+    }
+
+    /// Any warning can be an error, so that a definition may be left out only if no option has one for it.
+    #[test]
+    fn no_compiler_warns_of_random_definitions_that_are_kept_apart() {
+        const NAMES: &str = "A Ab aB A_B A__B A_ A__ _A E1 SIGA NULL NAN EOF TRUE I __A";
+        const TOKENS: &str = "( ) , x y (x) (x,y) () 1 0b1 1LL 0x1p+3 1e 1_a \"a\" u8 L R class \
+            constexpr _Bool a__b and xor defined import module < > <=> = ^ . ... -> * / & | ? ; [ ] { } ~ !";
+        let mut random = mesh_tests::Random::new();
+        let [names, tokens] = [NAMES, TOKENS].map(|it| Vec::from_iter(it.split_whitespace()));
+        let mut header = String::new();
+        for number in 0..20_000 {
+            let mut line = format!("#define {}", random.choose(&names));
+            // Each name is defined once.
+            line.insert_str(line.find(char::is_uppercase).unwrap() + 1, &format!("n{number}n"));
+            for _ in 0..*random.choose(&[0, 1, 2, 3, 5, 8]) {
+                line += *random.choose(&["", " "]);
+                line += *random.choose(&tokens);
+            }
+            line.push('\n');
+            if !Essence::of(line.as_bytes(), true).definitions.is_empty() {
+                header += &line;
+            }
+        }
+        assert!(header.lines().count() > 2000);
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("a.h"), header).unwrap();
+        std::fs::write(directory.path().join("a.c"), "#include \"a.h\"\ntypedef int a;\n").unwrap();
+        let gcc = "-Wall -Wextra -Wpedantic -Wunused-macros -Wundef -Wlong-long -Wvariadic-macros";
+        for (compiler, options) in [("gcc", gcc), ("clang", "-Weverything")] {
+            if !mesh_tests::skip::has_program(compiler) {
+                continue;
+            }
+            for language in ["c -std=c99", "c -std=c2x", "c++ -std=c++11", "c++ -std=c++20"] {
+                let words = format!("-fsyntax-only {options} -x {language} a.c");
+                let mut command = std::process::Command::new(compiler);
+                let said = command.args(words.split(' ')).current_dir(&directory).output().unwrap();
+                assert_eq!(String::from_utf8_lossy(&said.stderr), "", "{compiler} {words}");
+            }
+        }
     }
 
     #[test]
