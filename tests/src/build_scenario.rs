@@ -93,6 +93,12 @@ impl BuildScenario {
 /// First bytes of every placeholder.
 pub(crate) const PLACEHOLDER: &[u8] = b"mesh placeholder ";
 
+/// Returns true if a file has the time of a placeholder. To read it during its build would wait for the real file.
+pub fn is_placeholder(path: &std::path::Path) -> bool {
+    let age = path.metadata().and_then(|it| it.modified()).ok().and_then(|it| it.elapsed().ok());
+    age.is_some_and(|age| age.as_secs() > 50 * 365 * 86_400)
+}
+
 /// Returns the details that explain a failed comparison: standard error, counts, and local calls.
 pub(crate) fn context(built: &Built) -> String {
     let mut text = String::new();

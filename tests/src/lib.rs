@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::OnceLock;
 
-pub use build_scenario::{BuildMode, BuildScenario};
+pub use build_scenario::{BuildMode, BuildScenario, is_placeholder};
 use container::Container;
 pub use faults::{Chaos, Fault};
 pub use fuzz::Fuzz;

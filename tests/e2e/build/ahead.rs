@@ -3,7 +3,8 @@
 use std::fs;
 
 use mesh_tests::{
-    BuildMode, MeshHome, ProcessCounter, Project, Report, Trial, With, skip, wait_until,
+    BuildMode, MeshHome, ProcessCounter, Project, Report, Trial, With, is_placeholder, skip,
+    wait_until,
 };
 
 use crate::scheduling::leasing::{Cluster, end, plain, start};
@@ -39,7 +40,7 @@ pub(crate) fn runs_ahead(cluster: &Cluster, project: &Project, line: &str) -> Re
     let child = start(project, cluster.home(), &["--slots", "0"], line);
     let app = project.directory().join("app");
     wait_until("the last step", || app.exists());
-    let was_early = fs::read(&app).unwrap().starts_with(b"mesh placeholder");
+    let was_early = is_placeholder(&app);
     worker.ok(["resume"]);
     let (said, report) = end(project, child);
     // A step for which the build waits runs here in the end.

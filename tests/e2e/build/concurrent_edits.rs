@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mesh_tests::{
-    Finished, MeshHome, Project, Random, Report, Timed, With, binary, finished, rounds,
-    wait_env_processes, wait_until,
+    Finished, MeshHome, Project, Random, Report, Timed, With, binary, finished, is_placeholder,
+    rounds, wait_env_processes, wait_until,
 };
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -99,7 +99,7 @@ impl Scene {
     fn ahead(&self) -> Timed {
         let build = self.start();
         self.wait_for(&build, "ahead");
-        assert!(self.read("prog").starts_with("mesh placeholder"));
+        assert!(is_placeholder(&self.project.directory().join("prog")));
         build
     }
 
@@ -310,10 +310,9 @@ fn lose_nothing(random: &mut Random, end: End) {
     let identity = "git config user.name user; git config user.email user@example.org";
     scene.project.edit(&format!("git init -q; {identity}; git add .; git commit -qm first"));
     let (mut marks, is_over) = (Vec::new(), AtomicBool::new(false));
-    let all_text = || scene.shell("cat * out/*").stdout;
     let build = scene.start();
     scene.wait_for(&build, "done0");
-    assert!(scene.read("prog").starts_with("mesh placeholder"));
+    assert!(is_placeholder(&scene.project.directory().join("prog")));
     let (before, lines) = std::thread::scope(|scope| {
         let logger = scope.spawn(|| {
             let (log, mut lines) = (scene.project.directory().join("log"), 0);
@@ -331,7 +330,9 @@ fn lose_nothing(random: &mut Random, end: End) {
             fs::write(scene.signs.join(format!("go{at}")), "").unwrap();
         }
         scene.wait_for(&build, "ahead");
-        let before = (all_text(), scene.shell("git log --format=%H").ok());
+        // A reader would wait for the placeholders.
+        let saved = scene.shell("cat $(ls -d * out/* | grep -vx -e prog -e slow.o)").stdout;
+        let before = (saved, scene.shell("git log --format=%H").ok());
         eprintln!("{}", scene.end(build, end));
         is_over.store(true, Ordering::Relaxed);
         (before, logger.join().unwrap())
@@ -339,7 +340,8 @@ fn lose_nothing(random: &mut Random, end: End) {
     assert_eq!(scene.read("log").matches("logged").count(), lines);
     assert_eq!(scene.shell("git fsck >&2 && git log --format=%H").ok(), before.1);
     // Text that the build itself has overwritten may be among the kept files.
-    let (after, kept) = (all_text(), scene.shell("grep -rh typed $MESH_HOME/kept").stdout);
+    let (after, kept) =
+        (scene.shell("cat * out/*").stdout, scene.shell("grep -rh typed $MESH_HOME/kept").stdout);
     for mark in marks {
         let is_kept = !before.0.contains(&mark) && kept.contains(&mark);
         assert!(after.contains(&mark) || is_kept, "{mark} is lost");

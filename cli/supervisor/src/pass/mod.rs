@@ -44,7 +44,7 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use build_context::BuildContext;
 use failures::FailedRuns;
@@ -74,7 +74,7 @@ use waiters::Waiters;
 use crate::mode::ExecutionMode;
 use crate::output::OutputCapture;
 use crate::placeholder::files::BuildFiles;
-use crate::placeholder::{Fill, Placeholders};
+use crate::placeholder::{ATTEND_EVERY, Fill, Placeholders};
 use crate::slots::slot_manager::SlotManager;
 use crate::step::{Step, StepEnd};
 use crate::undo::journal::Journal;
@@ -190,10 +190,13 @@ impl Pass {
     /// Creates a pass without steps.
     pub(super) fn new(parts: Parts) -> Arc<Self> {
         let Scheduling { session, failed, slot_manager, exits } = parts.scheduling;
-        let placeholders =
-            Placeholders::new(Some(Arc::clone(&parts.journal))).reporting_to(parts.undo.clone());
+        // Otherwise there are no placeholders, or the user has asked for them.
+        let is_lazy = parts.mode == ExecutionMode::Lazy;
+        let placeholders = Placeholders::new(Some(Arc::clone(&parts.journal)))
+            .reporting_to(parts.undo.clone())
+            .keeping_outsiders_waiting(is_lazy);
         let state = PassState { occurrences: parts.earlier_calls.clone(), ..PassState::default() };
-        Arc::new(Self {
+        let pass = Arc::new(Self {
             files: BuildFiles::new(
                 parts.context.store.clone(),
                 parts.context.mapped_root(),
@@ -228,7 +231,21 @@ impl Pass {
             channel: parts.channel,
             is_over: RwLock::default(),
             late_notes: notes::LateNotes::default(),
-        })
+        });
+        if is_lazy {
+            let pass = Arc::downgrade(&pass);
+            // All threads of the runtime may wait for a placeholder.
+            std::thread::spawn(move || {
+                while pass
+                    .upgrade()
+                    .map(|it| it.files.placeholders.attend(Instant::now()))
+                    .is_some()
+                {
+                    std::thread::sleep(ATTEND_EVERY);
+                }
+            });
+        }
+        pass
     }
 
     /// Returns the parts of an eager pass that begins where this one began.

@@ -9,6 +9,7 @@
 mod content;
 pub(crate) mod files;
 pub(crate) mod materialise;
+mod outsiders;
 mod times;
 
 use std::collections::BTreeMap;
@@ -29,8 +30,10 @@ use parking_lot::Mutex;
 
 pub(crate) use self::content::open_exact;
 pub use self::content::open_output;
+pub(crate) use self::outsiders::ATTEND_EVERY;
+use self::outsiders::Gate;
 use crate::undo::journal::Journal;
-use crate::undo::{Intent, Lease, UndoLog};
+use crate::undo::{self, Intent, Lease, Locked, UndoLog};
 
 const MAGIC: &str = "mesh placeholder 1\n";
 
@@ -70,9 +73,19 @@ struct Placeholder {
     is_foreign: bool,
     /// Locked while it is filled or removed.
     file: Mutex<File>,
+    gate: Mutex<Gate>,
 }
 
 impl Placeholder {
+    /// Returns true if no other program has written into its file.
+    fn is_untouched(&self, file: &File) -> io::Result<bool> {
+        if self.gate.lock().is_empty {
+            let found = file.metadata()?;
+            return Ok(found.len() == 0 && found.modified()? == self.modified);
+        }
+        Ok(read_from(file)?.as_ref() == Some(&self.output))
+    }
+
     fn is_program(&self) -> bool {
         self.mode & 0o111 != 0
     }
@@ -122,12 +135,19 @@ pub(crate) struct Placeholders {
     programs: AtomicUsize,
     journal: Option<Arc<Journal>>,
     undo: Option<Arc<UndoLog>>,
+    keeps_outsiders_waiting: bool,
 }
 
 impl Placeholders {
     /// Creates an empty table. Without a journal, unfilled placeholders stay when the build ends.
     pub(crate) fn new(journal: Option<Arc<Journal>>) -> Self {
-        Self { table: Mutex::default(), count: 0.into(), programs: 0.into(), journal, undo: None }
+        let (table, count, programs) = Default::default();
+        Self { table, count, programs, journal, undo: None, keeps_outsiders_waiting: false }
+    }
+
+    /// Lets programs outside of the build [wait for the real files](outsiders). That needs calls of [`Self::attend`].
+    pub(crate) fn keeping_outsiders_waiting(self, keeps_outsiders_waiting: bool) -> Self {
+        Self { keeps_outsiders_waiting, ..self }
     }
 
     /// Reports all writes to this undo log.
@@ -138,7 +158,9 @@ impl Placeholders {
     /// Closes all placeholders. An undo would otherwise have to find out who has each of them open.
     pub(crate) fn close_all(&self) {
         let inodes = Vec::from_iter(self.table.lock().keys().copied());
-        inodes.into_iter().for_each(|inode| drop(self.take(inode)));
+        for placeholder in inodes.into_iter().filter_map(|inode| self.take(inode)) {
+            self.give_up(&placeholder, &placeholder.file.lock());
+        }
     }
 
     /// Returns the modification time that `make` has to see for this file, if it is one of this build's placeholders.
@@ -200,7 +222,9 @@ impl Placeholders {
         let is_mode_final = permissions == Permissions::Final(mode);
         // Complete from the beginning: `make` would take an empty file for a finished one.
         let text = format!("{MAGIC}{output}\n");
+        let mut is_locked = false;
         let file = materialise::place(path, mode, |file| {
+            is_locked = self.keeps_outsiders_waiting && undo::lock(file);
             file.write_all(text.as_bytes())?;
             materialise::stamp(file)?;
             times::backdate(file)
@@ -210,9 +234,17 @@ impl Placeholders {
             undo.wrote(path, &found, Digest::of(text.as_bytes()))?;
         }
         let (inode, modified) = (Inode::of(&found), found.modified()?);
-        let (path, file) = (path.to_owned(), Mutex::new(file));
-        let placeholder =
-            Placeholder { output, path, mode, is_mode_final, modified, is_foreign: false, file };
+        let (path, file, gate) = (path.to_owned(), Mutex::new(file), Gate::new(is_locked).into());
+        let placeholder = Placeholder {
+            output,
+            path,
+            mode,
+            is_mode_final,
+            modified,
+            is_foreign: false,
+            file,
+            gate,
+        };
         self.insert(inode, placeholder);
         Ok(inode)
     }
@@ -244,6 +276,7 @@ impl Placeholders {
             modified,
             is_foreign: true,
             file,
+            gate: Mutex::default(),
         };
         self.insert(inode, placeholder);
         Ok(())
@@ -262,9 +295,16 @@ impl Placeholders {
         };
         let file = placeholder.file.lock();
         // An editor that saves now waits, and then overwrites the finished file. Several threads may open a foreign one.
-        let lease = (!placeholder.is_foreign).then(|| Lease::take(&file));
+        let is_locked = std::mem::take(&mut placeholder.gate.lock().is_locked);
+        let lease = match is_locked && Locked::of(&file) != Locked::Other {
+            true => Some(Lease::held(&file)),
+            false => (!placeholder.is_foreign).then(|| Lease::take(&file)).flatten(),
+        };
+        if is_locked && lease.is_none() {
+            undo::unlock(&file);
+        }
         let before = file.metadata()?;
-        let lives = before.nlink() > 0 && is_untouched(&file, &placeholder.output)?;
+        let lives = before.nlink() > 0 && placeholder.is_untouched(&file)?;
         if lives {
             let journal = self.journal.as_ref().filter(|_| placeholder.is_foreign);
             if let Some(journal) = journal {
@@ -272,11 +312,8 @@ impl Placeholders {
             }
             let executable = (!placeholder.keeps_mode(&before)).then_some(executable);
             let modified = placeholder.time_for_build(before.modified()?);
-            let mut write = || write_all(&file, before.mode(), modified, bytes, executable);
-            match &self.undo {
-                Some(undo) => undo.fill(&file, content, write)?,
-                None => write()?,
-            }
+            let write = || write_all(&file, before.mode(), modified, bytes, executable);
+            self.rewrite(&file, content, write)?;
             if let Some(journal) = journal {
                 journal.filled(inode)?;
             }
@@ -295,11 +332,25 @@ impl Placeholders {
         })
     }
 
+    /// Calls `write`, which gives an open placeholder this content.
+    fn rewrite(
+        &self,
+        file: &File,
+        content: Digest,
+        write: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        match &self.undo {
+            Some(undo) => undo.fill(file, content, write),
+            None => write(),
+        }
+    }
+
     /// Removes a placeholder whose output will never exist, even if the build has renamed it.
     pub(crate) fn remove(&self, inode: Inode) -> io::Result<()> {
         let Some(placeholder) = self.take(inode) else { return Ok(()) };
         let file = placeholder.file.lock();
-        if file.metadata()?.nlink() == 0 || !is_untouched(&file, &placeholder.output)? {
+        self.give_up(&placeholder, &file);
+        if file.metadata()?.nlink() == 0 || !placeholder.is_untouched(&file)? {
             return Ok(());
         }
         let Some(directory) = placeholder.path.parent() else { return Ok(()) };
@@ -365,10 +416,6 @@ fn write_all(
     Ok(())
 }
 
-fn is_untouched(file: &File, output: &OutputRef) -> io::Result<bool> {
-    Ok(read_from(file)?.as_ref() == Some(output))
-}
-
 /// Returns the output that the file at `path` stands for, if it is a placeholder of any build.
 pub fn read(path: &Path) -> io::Result<Option<OutputRef>> {
     read_from(&File::open(path)?)
@@ -393,11 +440,11 @@ mod tests {
     use mesh_protocol::name::ThunkName;
     use mesh_store::{Store, StoreOptions};
 
-    fn output() -> OutputRef {
+    pub(super) fn output() -> OutputRef {
         OutputRef { thunk: ThunkName::of(b"thunk"), tag: "object".parse().unwrap() }
     }
 
-    fn bytes(content: &[u8]) -> ObjectReader {
+    pub(super) fn bytes(content: &[u8]) -> ObjectReader {
         let home = tempfile::tempdir().unwrap();
         let store = Store::open(StoreOptions::new(home.path())).unwrap();
         let name = store.put_bytes(content).unwrap();

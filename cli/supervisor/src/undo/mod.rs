@@ -59,7 +59,7 @@ use parking_lot::Mutex;
 use restoration::Restored;
 pub(crate) use tracker::Intent;
 use tracker::{ForeignChange, Tracker};
-pub(crate) use writers::Lease;
+pub(crate) use writers::{Lease, Locked, lock, unlock};
 
 /// Maximum size of a file that is copied before a change, in bytes, where the file system cannot
 /// share blocks.

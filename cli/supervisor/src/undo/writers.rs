@@ -27,6 +27,11 @@ const PAUSE: Duration = Duration::from_millis(1);
 pub(crate) struct Lease<'a>(&'a File);
 
 impl<'a> Lease<'a> {
+    /// Returns the lease that [`lock`] has taken.
+    pub(crate) fn held(file: &'a File) -> Self {
+        Self(file)
+    }
+
     /// Returns `None` if the file stays open elsewhere, belongs to another user, or its file system has no leases.
     pub(crate) fn take(file: &'a File) -> Option<Self> {
         for _ in 0..ATTEMPTS {
@@ -46,6 +51,37 @@ impl Drop for Lease<'_> {
     fn drop(&mut self) {
         // Closing the file releases it too.
         let _ = set_lease(self.0, libc::F_UNLCK);
+    }
+}
+
+/// Makes each open of a file wait until [`unlock`]. Returns false if it is open elsewhere, or has no leases.
+pub(crate) fn lock(file: &File) -> bool {
+    set_lease(file, libc::F_WRLCK).is_ok()
+}
+
+/// Lets all opens of a file continue.
+pub(crate) fn unlock(file: &File) {
+    drop(Lease(file));
+}
+
+/// The state of a file after [`lock`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Locked {
+    Undisturbed,
+    /// A program has tried to open it for reading.
+    Reader,
+    /// A program has tried to open it for writing, or the lease is gone.
+    Other,
+}
+
+impl Locked {
+    pub(crate) fn of(file: &File) -> Self {
+        // SAFETY: the command takes no argument, and the descriptor is open as long as `file` is borrowed.
+        match unsafe { libc::fcntl(file.as_raw_fd(), libc::F_GETLEASE) } {
+            libc::F_WRLCK => Self::Undisturbed,
+            libc::F_RDLCK => Self::Reader,
+            _ => Self::Other,
+        }
     }
 }
 
