@@ -83,7 +83,8 @@ fn run(mut args: Args) -> Result<u8, CliError> {
     let start = std::env::current_dir().unwrap_or_default();
     let is_of_job = match &args.command {
         Command::Join(join) => join.detach && commands::join::is_job(join),
-        Command::Stop => true,
+        Command::Stop | Command::Status(_) | Command::Store(_) => true,
+        Command::Explain(_) | Command::Stats(_) | Command::Forget(_) => true,
         other => other.work().is_some(),
     };
     if is_of_job {

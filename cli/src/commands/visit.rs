@@ -165,8 +165,6 @@ impl Visit {
         // Commands that start together must not wait for an absent admin one after another.
         let has_waited = turn.try_lock().is_err();
         turn.lock().map_err(CliError::io(home.join(START)))?;
-        // A job with another ticket may have been faster.
-        job_home::enter()?;
         self.has_node = is_running(home);
         if stays {
             // It is usually missing.

@@ -225,6 +225,24 @@ fn a_plain_make_finds_placeholders_out_of_date() {
 }
 
 #[test]
+fn a_copy_during_the_build_waits_and_never_gets_the_text_of_a_placeholder() {
+    for end in [End::Failure, End::Signal(Signal::INT)] {
+        let scene = Scene::new("", "");
+        let build = scene.ahead();
+        let mut copy = scene.project.command("cp");
+        let mut copy = copy.arg("prog").arg(scene.signs.join("deployed")).spawn().unwrap();
+        let waits = |line: &str| {
+            line.contains("BREAKER")
+                && line.split_whitespace().any(|it| it == copy.id().to_string())
+        };
+        wait_until("the open", || fs::read_to_string("/proc/locks").unwrap().lines().any(waits));
+        scene.end(build, end);
+        copy.wait().unwrap();
+        assert_eq!(scene.read(scene.signs.join("deployed")), "", "{end:?}");
+    }
+}
+
+#[test]
 fn other_builds_in_the_tree_wait() {
     let scene = Scene::new("", "");
     let first = scene.ahead();

@@ -203,6 +203,20 @@ fn a_job_with_another_ticket_or_none_does_not_use_the_node_that_runs() {
 }
 
 #[test]
+fn jobs_that_follow_each_other_in_one_home_share_results_only_by_their_ticket() {
+    let (members, checkouts, runner) = (idle_members(1), Checkouts::new(), on_loopback());
+    let invite = |role| members.home(0).ok(["invite", "--uses", "9", "--role", role]);
+    let (trusted, stranger) = (invite("member"), invite("submitter"));
+    let jobs = [("", 2), (&stranger, 2), (&stranger, 0), ("", 0), (&trusted, 2)];
+    for (number, (ticket, ran)) in jobs.into_iter().enumerate() {
+        let name = format!("job{number}");
+        checkouts.units(&name, 2);
+        let counts = checkouts.counts(&runner, &name, &format!("MESH_TICKET={ticket} {MAKE}"));
+        assert_eq!(counts, (ran, 2 - ran), "{name}");
+    }
+}
+
+#[test]
 fn a_job_that_ends_waits_for_a_member_that_restarts() {
     let (admin, checkouts, runner) = (on_loopback(), Checkouts::new(), on_loopback());
     let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|it| it.local_addr());
@@ -242,10 +256,10 @@ fn neither_its_runner_nor_an_archive_keeps_the_results_of_a_revoked_ticket() {
     admin.ok(["revoke", &leaked]);
     let said = checkouts.said(admin, ".", "mesh store restore results");
     assert!(said.contains("left out 2 results") && said.contains("restored 0"), "{said}");
-    checkouts.said(&runner, ".", &format!("MESH_TICKET={next} mesh join --ephemeral --detach"));
-    let predict = || checkouts.said(&runner, "first", "mesh explain -- cc -c -o u0.o u0.c");
-    wait_until("the revocation", || predict().contains("The call would run"));
-    runner.ok(["stop"]);
+    checkouts.said(&saver, ".", &format!("MESH_TICKET={next} mesh join --ephemeral --detach"));
+    let predict = |home| checkouts.said(home, "second", "mesh explain -- cc -c -o u0.o u0.c");
+    wait_until("the revocation", || predict(&saver).contains("The call would run"));
+    saver.ok(["stop"]);
     assert_eq!(checkouts.build_units(user, "third", 2), (2, 0));
 }
 
