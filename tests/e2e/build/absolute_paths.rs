@@ -397,6 +397,21 @@ fn calls_in_shared_memory_are_local_and_say_so() {
     assert_eq!(report.reasons().matches("works in /dev/shm").count(), 3, "{}", report.json);
 }
 
+#[test]
+fn a_compile_reads_what_the_build_has_mounted() {
+    let user = User::new(None);
+    if !user.may_mount() {
+        return;
+    }
+    user.run(
+        "echo '#error hidden' > new.h; echo 'int old;' > old.h; echo '#include \"old.h\"' > m.c
+        for mode in --quiet --eager; do
+          ../mesh build $mode -- unshare -rm sh -c 'mount --bind new.h old.h; cc -c m.c' 2> said && exit 1
+          grep -q hidden said
+        done",
+    );
+}
+
 /// On Alpine, clang links with `-z now`.
 #[test]
 fn a_link_with_clang_has_the_options_of_the_distribution() {

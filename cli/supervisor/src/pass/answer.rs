@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use mesh_events::{Event, LocalCause};
@@ -213,6 +214,11 @@ impl Answerer<'_> {
                 false => "its resource limits differ from those of mesh",
             };
             return Some(reason.to_owned());
+        }
+        if self.pass.context.has_mounted.load(Ordering::Acquire)
+            && Inode::at(format!("/proc/{pid}/ns/mnt")) != Inode::at("/proc/self/ns/mnt")
+        {
+            return Some("the build has mounts that mesh cannot see".to_owned());
         }
         launcher_above(pid)
             .map(|name| format!("called by {name}, which handles compiler calls itself; turn it off, or remove it from the command"))

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use mesh_events::{Event, Events};
@@ -49,6 +49,8 @@ pub(crate) struct BuildContext {
     pub(crate) rule: Arc<mesh_protocol::disclosure::Rule>,
     /// Restricted data in the processes that run as if mesh were absent.
     pub(super) flows: Mutex<Flows>,
+    /// True once a process of the build has asked for a mount.
+    pub(super) has_mounted: AtomicBool,
     /// Options of the session of each pass.
     session: SessionOptions,
     pub(crate) events: Events,
@@ -126,6 +128,7 @@ impl BuildContext {
         };
         Ok(Self {
             flows: Flows::new(store.privacy(), store.privacy().inquiry().of_process()).into(),
+            has_mounted: false.into(),
             recorder: mesh_runner::recorder(&store, home, &options.rule),
             store,
             engine,

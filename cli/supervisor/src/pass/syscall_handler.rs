@@ -11,6 +11,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::UNIX_EPOCH;
 
 use mesh_events::LocalCause;
@@ -89,6 +90,11 @@ impl SyscallHandler {
             && let Some(intention) = Intention::of(path)
         {
             return self.on_question(intention, notification);
+        }
+        if [libc::SYS_mount, libc::SYS_umount2, libc::SYS_move_mount, libc::SYS_setns]
+            .contains(&notification.raw.number)
+        {
+            self.shared.pass.context.has_mounted.store(true, Ordering::Release);
         }
         self.shared.pass.context.flows.lock().call(pid, &notification.call);
         if let Some((compiler, words, reason)) =

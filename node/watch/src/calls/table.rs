@@ -167,9 +167,9 @@ pub(super) const CALLS: &[Description] = &[
         .watch(Terminals, Terminal)
         .unless(IsNoneOf(1, TERMINAL_REQUESTS))
         .broker(B::Control),
-    call(libc::SYS_mount).watch(Changes, Final(MOUNTS)),
-    call(libc::SYS_umount2).watch(Changes, Final(MOUNTS)),
-    call(libc::SYS_move_mount).watch(Changes, Final(MOUNTS)),
+    call(libc::SYS_mount).watch(Executions, Final(MOUNTS)),
+    call(libc::SYS_umount2).watch(Executions, Final(MOUNTS)),
+    call(libc::SYS_move_mount).watch(Executions, Final(MOUNTS)),
     call(libc::SYS_fsconfig).watch(Changes, Final(MOUNTS)),
     call(libc::SYS_mount_setattr).watch(Changes, Final(MOUNTS)),
     call(libc::SYS_io_uring_setup).watch(Changes, Ring),
