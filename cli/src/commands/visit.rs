@@ -20,7 +20,7 @@ use mesh_protocol::wire::admission::{Roles, Ticket};
 use mesh_store::files;
 use rustix::process::{Signal, getpid, kill_process};
 
-use super::job_home::{self, TICKET_VARIABLE, is_of_no_member};
+use super::job_home::{TICKET_VARIABLE, is_of_no_member};
 use super::{counted, detach, members, stop};
 use crate::args::{WorkArgs, spelling};
 use crate::config::{self, BuildFlags, BuildSettings, Config, Origin, home};

@@ -1,7 +1,5 @@
 //! Builds that find all their steps before the first one has run.
 
-use std::fs;
-
 use mesh_tests::{
     BuildMode, MeshHome, ProcessCounter, Project, Report, Trial, With, is_placeholder, skip,
     wait_until,

@@ -8,12 +8,12 @@ use std::process::Command;
 use mesh_node::net::membership::Membership;
 use mesh_protocol::name::Digest;
 use mesh_protocol::wire::copies::RunMark;
-use mesh_tests::{MeshHome, Network, NodeProcess, Project, binary, finished, is_installed, skip};
+use mesh_tests::{MeshHome, Network, NodeProcess, binary, finished, is_installed, skip};
 use serde_json::{Value, json};
 
 pub(super) const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/released");
 
-pub(super) const VERSIONS: [&str; 3] = ["0.1.0", "0.2.0", "0.3.0"];
+pub(super) const VERSIONS: [&str; 4] = ["0.1.0", "0.2.0", "0.3.0", "0.4.0"];
 
 /// Unpacks a released home into this one, with its project in `project/`.
 fn unpack(mesh: &MeshHome, version: &str) {
@@ -45,7 +45,8 @@ fn check_store_and_settings(version: &str) {
     let (objects, results) = match version {
         "0.1.0" => (17, 2),
         "0.2.0" => (21, 2),
-        _ => (23, 3),
+        "0.3.0" => (23, 3),
+        _ => (373, 23),
     };
     assert_eq!((&verified["checked"], &verified["corrupt"]), (&json!(objects), &json!([])));
     let stats = json_of(&mesh, "store stats");
@@ -96,8 +97,12 @@ fn check_store_and_settings(version: &str) {
 
 #[test]
 fn the_store_archive_run_times_and_flags_of_a_released_home_open() {
+    VERSIONS[2..].iter().copied().for_each(check_archive_run_times_and_flags);
+}
+
+fn check_archive_run_times_and_flags(version: &str) {
     let (mesh, other) = (MeshHome::new(), MeshHome::new());
-    unpack(&mesh, "0.3.0");
+    unpack(&mesh, version);
     assert_eq!(mesh_node::leasing::saved_history(mesh.home()).runs(), 2);
     let settings = &json_of(&mesh, "config check")["settings"];
     for (key, value) in [
@@ -114,6 +119,23 @@ fn the_store_archive_run_times_and_flags_of_a_released_home_open() {
         json_of(&other, &format!("log {}", noted(&mesh, "thunk.name")))["stdout"],
         "hello\n"
     );
+}
+
+#[test]
+fn the_store_of_a_released_home_keeps_its_figures_and_restrictions() {
+    let (mesh, other) = (MeshHome::new(), MeshHome::new());
+    unpack(&mesh, "0.4.0");
+    let stats = json_of(&mesh, "stats");
+    assert_eq!([&stats["commands"]["reused"], &stats["tests"]["here"]], [8, 2]);
+    let archive = mesh.home().join("all.mesh").display().to_string();
+    mesh.ok(["store", "save", &archive]);
+    other.ok(["store", "restore", &archive]);
+    let has_object = |home: &MeshHome, path: &str| {
+        let name = Digest::of(&fs::read(mesh.home().join("project").join(path)).unwrap());
+        home.run(["cat", &format!("V{name}")]).code == Some(0)
+    };
+    assert!(has_object(&other, "out") && has_object(&mesh, "kinds/private/one.o"));
+    assert!(!has_object(&other, "kinds/private/one.o"));
 }
 
 #[test]
@@ -145,11 +167,17 @@ fn check_node(version: &str) {
     let Some(network) = Network::new(1) else { return };
     let (desk, late) = (MeshHome::at(network.host(0)), MeshHome::at(network.host(0)));
     unpack(&desk, version);
-    let (records, copies) = if version == "0.3.0" { (7, 2) } else { (1, 0) };
+    let (records, copies) = match version {
+        "0.1.0" | "0.2.0" => (1, 0),
+        _ => (7, 2),
+    };
     assert_eq!(mesh_node::records::open_kept(desk.home()).unwrap().size().0, records);
     let membership = Membership::open(desk.home()).unwrap().unwrap();
     assert!(membership.has_mesh_key());
-    assert_eq!(membership.roster(Vec::new(), 0).revocations.len(), 1);
+    assert_eq!(
+        membership.roster(Vec::new(), 0).revocations.len(),
+        1 + usize::from(version == "0.4.0")
+    );
     let mut node = NodeProcess::start(&mut desk.command_with_parent(["join"]));
     node.wait_for_line("listening on /ip4/127.0.0.1/tcp/6374");
 
