@@ -275,6 +275,9 @@ fn new_place() -> tempfile::TempDir {
     // Keeps the settings of this checkout away from the projects, which run with the defaults.
     let settings = temporary.join(".mesh.toml");
     File::options().append(true).create(true).open(settings).expect("a file can be made");
+    // The checkout around them ignores them, which would make their files private.
+    let tag = "Signature: 8a477f597d28d172789f06886806bc55\n";
+    fs::write(temporary.join("CACHEDIR.TAG"), tag).expect("a file can be made");
     // Not below /tmp, because mesh treats sources there as probes.
     let place = tempfile::Builder::new().prefix("project").tempdir_in(temporary);
     place.expect("a temporary directory can be made")

@@ -13,11 +13,14 @@ from typing import Any, NamedTuple
 from . import _program
 from ._encoding import Aside, canonical
 
-ADVICE = "to send it, allow its variable with the setting send.allow, or make a private module readable for all users"
+ADVICE = "to send it, allow its variable with the setting send.allow"
+
+#: Kinds of reasons that `mesh` gives for each path.
+KINDS = ("foreign", "restricted", "unnamed")
 
 
 class Foreign(str):
-    """Reason to keep a call on this machine that no setting overrides."""
+    """Reason to keep a call on this machine that needs no further advice."""
 
 
 def with_advice(reason: str) -> str:
@@ -79,16 +82,15 @@ def _ask(paths: Sequence[str]) -> Any:
 def foreign_among(paths: Iterable[str], answers: dict[Any, Any], kind: str = "foreign") -> str:
     """Describes a file that its project keeps from the workers of this one, or returns an empty text.
 
-    The kind "restricted" is for installed software, which volunteers may get."""
+    The kind "restricted" is for installed software, which volunteers may get. The kind "unnamed" is for files that
+    the user has not named, and that therefore stay if they are private."""
     all_paths = list(dict.fromkeys(paths))
     known = answers.setdefault(("owners", os.getcwd()), {}) if all_paths else {}
     new = [path for path in all_paths if path not in known]
     for start in range(0, len(new), _program.NAMES_MAX):
         some = new[start : start + _program.NAMES_MAX]
         answer = _ask(some)
-        # A program of release 0.3.0 knows only the first kind.
-        reasons = zip(answer["foreign"], answer.get("restricted", [None] * len(some)))
-        known.update(zip(some, ({"foreign": one, "restricted": other} for one, other in reasons)))
+        known.update({path: {kind: answer[kind][at] for kind in KINDS} for at, path in enumerate(some)})
     return next((Foreign(known[path][kind]) for path in all_paths if known[path][kind]), "")
 
 
@@ -125,17 +127,3 @@ def private_files(directory: str) -> list[str]:
 def is_closed(path: str) -> bool:
     """Returns true if a file was made under a umask that keeps other users out, or was closed to them later."""
     return os.path.exists(path) and not os.stat(path).st_mode & stat.S_IROTH
-
-
-def private_module(modules: Sequence[str], others: Iterable[str], answers: dict[Any, Any]) -> str:
-    """Describes a module that is private while other sources of the program are not, or returns an empty text."""
-    closed = [path for path in modules if is_closed(path)]
-    if not closed or all(is_closed(path) or not os.path.exists(path) for path in (*modules, *others)):
-        return ""
-    for path in closed:
-        key = ("private", os.path.dirname(path))
-        if key not in answers:
-            answers[key] = private_files(key[1])
-        if path in answers[key]:
-            return f"{path} is private"
-    return ""

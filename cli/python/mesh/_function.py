@@ -171,7 +171,10 @@ class TravelFunction:
         self.has_aside = False
         #: Description of a secret that cannot be separated from the function, which keeps its calls on this machine.
         self.secret = self.rule.secret_of(getattr(function, "__qualname__", "the function"), self.content, sources)
-        self.secret = self.secret or _disclosure.private_module(sources, origins, environments)
+        # The user has named the script that runs.
+        script = os.path.abspath(getattr(sys.modules.get("__main__"), "__file__", None) or "")
+        imported = [it for it in (*sources, *origins) if os.path.isfile(it) and os.path.abspath(it) != script]
+        self.secret = self.secret or _disclosure.foreign_among(imported, environments, "unnamed")
         around = _surroundings.of(read - {_worker.VARIABLE + name for name, _ in options.variables}, self.rule.withheld, self.rule.of_session)
         if around.left_out and not (options.local or self.rule.is_local):
             warnings.warn(f"a function goes through all variables, and mesh withholds {', '.join(around.left_out)}")

@@ -144,6 +144,9 @@ impl Recorder {
     /// Passes the owners of what a command has read to its files, before they are written without a run.
     fn pass_owners(&self, command: &RecordedCommand, manifest: &Manifest) {
         let mut inquiry = self.store.privacy().inquiry();
+        if self.host.is_none() {
+            command.name_files(&mut inquiry);
+        }
         let mut owners = self.owners(&mut inquiry, command);
         let all = manifest.all_observed(&self.store);
         for (path, seen) in &all.as_ref().unwrap_or(&manifest.observed).seen {
@@ -220,11 +223,14 @@ impl Recorder {
         // Without the probe, Python is a program like any other.
         let probe = is_probed.then(|| Probe::install(&self.home).ok()).flatten();
         let mut inquiry = self.store.privacy().inquiry();
+        if self.host.is_none() && !is_test {
+            command.name_files(&mut inquiry);
+        }
         let mut owners = self.owners(&mut inquiry, &command);
         if !is_watched {
             owners = mark_unwatched(&mut inquiry, &command.directory, &command.words, owners);
         }
-        let flows = Flows::new(self.store.privacy(), owners);
+        let flows = Flows::new(self.store.privacy(), inquiry, owners);
         let signals = Signals::listen()?;
         let (recording, child) = Recording::start(
             &self.store,

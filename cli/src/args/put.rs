@@ -12,7 +12,7 @@ pub(crate) struct PutArgs {
     /// Pin the objects, so that `mesh gc` never removes them
     #[arg(long)]
     pub(crate) pin: bool,
-    /// Also store the private files in directories: those that other users may not read, .env and the like
+    /// Also store the private files in directories: those that git ignores or others may not read, .env and the like
     #[arg(long)]
     pub(crate) private: bool,
     /// Keep the objects on this machine: announce them to no other member

@@ -46,6 +46,7 @@ struct ForceContext {
 pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
     let settings = BuildSettings::of(&Config::of_project()?, args.into());
     settings.send.obey();
+    store.privacy().begin_build();
     let console = session::console(&args.work, &settings, None)?;
     console.account().list_in(home::directory()?);
     let runtime = runtime::start()?;

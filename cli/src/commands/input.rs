@@ -32,7 +32,15 @@ pub(super) fn open(path: &Path) -> Result<File, CliError> {
 
 /// Passes the restrictions of a source to all work of this process.
 pub(super) fn absorb(path: &Path) {
-    mesh_store::privacy::absorb(if is_stdin(path) { "/proc/self/fd/0".as_ref() } else { path });
+    let path = if is_stdin(path) { "/proc/self/fd/0".as_ref() } else { path };
+    name_input(path);
+    mesh_store::privacy::absorb(path);
+}
+
+/// Releases a private file, or an ignored directory, that the user has named as an input.
+pub(super) fn name_input(path: &Path) {
+    use mesh_store::privacy::{Naming, name};
+    name(path, if path.is_dir() { Naming::Mention } else { Naming::Exact });
 }
 
 /// Returns a function that converts an error of reading what [`open`] returned.

@@ -8,6 +8,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_recorder::private_files;
 use mesh_store::Store;
+use mesh_store::privacy::{Inquiry, Naming};
 
 use super::{input, one_line, print_line, try_node};
 use crate::args::{PutArgs, VariableArgs};
@@ -17,17 +18,21 @@ use crate::ui::stderr;
 
 pub(crate) fn run(store: &Store, args: &PutArgs) -> Result<(), CliError> {
     let settings = SendSettings::of(&Config::of_project()?);
+    settings.obey();
     let rule = (!args.private).then_some(settings.rule(&VariableArgs::default())?);
     let (mut names, mut inquiry) = (Vec::new(), store.privacy().inquiry());
     let put = args.paths.iter().try_for_each(|path| {
-        let name = put(store, path, rule.as_ref())?;
+        let is_whole = args.private || !path.is_dir();
+        inquiry.name(path, if is_whole { Naming::Exact } else { Naming::Mention });
+        let name = put(store, path, rule.as_ref(), &mut inquiry)?;
         let owners = match input::is_stdin(path) {
             true => inquiry.of_process(),
-            false => inquiry.of_all_at(path),
+            false if is_whole => inquiry.of_all_at(path),
+            false => inquiry.projects_at(path),
         };
         let owners = inquiry.restricted(owners);
         store.privacy().mark_object(name.digest(), &owners);
-        names.extend((!inquiry.restriction(&owners).is_local()).then(|| name.digest()));
+        names.extend(store.privacy().may_announce(name.digest()).then(|| name.digest()));
         if args.pin {
             store.pin(name.digest(), &path.to_string_lossy())?;
         }
@@ -56,13 +61,18 @@ pub(super) fn notify_node(names: &[Digest]) {
 }
 
 /// Stores a file or a directory. With a rule, leaves out the private files of a directory, and names them.
-fn put(store: &Store, path: &Path, rule: Option<&Rule>) -> Result<ValueName, CliError> {
+fn put(
+    store: &Store,
+    path: &Path,
+    rule: Option<&Rule>,
+    inquiry: &mut Inquiry,
+) -> Result<ValueName, CliError> {
     if input::is_stdin(path) {
         return input::store_stdin(store);
     }
     let found = std::fs::metadata(path).map_err(CliError::io(path))?;
     if found.is_dir() {
-        let private = rule.map(|rule| private_files::below(path, rule)).transpose();
+        let private = rule.map(|rule| private_files::below(path, rule, inquiry)).transpose();
         let private = private.map_err(CliError::io(path))?.unwrap_or_default();
         for file in &private {
             let file = one_line(&file.to_string_lossy());

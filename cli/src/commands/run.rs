@@ -18,7 +18,7 @@ use mesh_protocol::thunk::{OutputObject, Thunk, is_cut};
 use mesh_recorder::Uncacheable;
 use mesh_runner::Session;
 use mesh_sandbox::{Excess, Exit, Outcome};
-use mesh_store::Store;
+use mesh_store::{Store, privacy};
 use mesh_supervisor::{is_interposer, placeholder};
 use parking_lot::Mutex;
 use rustix::fs::FileType;
@@ -66,8 +66,7 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
     let (planned, uncacheable) = plan(&args.declared, &args.command, store)?;
     let thunk = put(store, &planned, |note| console.note(note))?;
     if !settings.local.value
-        && let Some(reason) =
-            withheld::of_sandbox(store, &args.declared, (thunk, &planned), &settings.send)?
+        && let Some(reason) = withheld::of_sandbox(store, (thunk, &planned), &settings.send)?
     {
         console.note(format_args!("the command runs on this machine: {reason}"));
         settings.local.value = true;
@@ -174,6 +173,8 @@ pub(super) fn plan(
     words: &[OsString],
     store: &Store,
 ) -> Result<(PlannedCommand, Option<Uncacheable>), CliError> {
+    args.inputs.iter().for_each(|path| super::input::name_input(path));
+    words.iter().for_each(|word| privacy::name(word.as_ref(), privacy::Naming::Mention));
     let line = command_line(args, words, store)?;
     let hidden_directories = interposers(line.environment.get("PATH"));
     let frontends = Frontends::new(Settings { hidden_directories, ..Settings::default() });

@@ -8,12 +8,12 @@ use mesh_frontend::PlannedCommand;
 use mesh_protocol::disclosure::{self, Rule, Withheld};
 use mesh_protocol::name::ThunkName;
 use mesh_recorder::{private_files, root_of};
-use mesh_store::privacy::Privacy;
+use mesh_store::privacy::{Naming, Privacy};
 use mesh_store::{Store, files};
 use serde_json::json;
 
 use super::print_line;
-use crate::args::{SandboxArgs, VariableArgs, WithheldArgs};
+use crate::args::{VariableArgs, WithheldArgs};
 use crate::config::{BuildFlags, BuildSettings, Config, SendSettings, home};
 use crate::error::CliError;
 use crate::ui::BuildConsole;
@@ -34,52 +34,37 @@ pub(super) fn note_refusals(store: &Store, console: &BuildConsole) {
 /// Returns the reason why a command in a sandbox cannot leave this machine.
 pub(super) fn of_sandbox(
     store: &Store,
-    args: &SandboxArgs,
     (name, planned): (ThunkName, &PlannedCommand),
     settings: &SendSettings,
 ) -> Result<Option<String>, CliError> {
     match store.check_step(name, Some(&planned.thunk)) {
-        Ok(()) => Ok(secret_of(args, planned, settings)?.map(|it| it.to_string())),
+        Ok(()) => Ok(secret_of(planned, settings)?.map(|it| it.to_string())),
         Err(refusal) => Ok(Some(refusal.to_string())),
     }
 }
 
-/// Finds a private file in one of its directories, or a secret in an argument. Its variables are an exact list already.
+/// Finds a secret in an argument. Its variables are an exact list already.
 fn secret_of(
-    args: &SandboxArgs,
     planned: &PlannedCommand,
     settings: &SendSettings,
 ) -> Result<Option<Withheld>, CliError> {
     let (spec, mut rule) = (planned.thunk.spec(), settings.rule(&VariableArgs::default())?);
     rule.allowed.0.extend(spec.function.environment.keys().cloned());
-    if let Err(reason) = rule.secrets([]).check_arguments(&spec.function.arguments) {
-        return Ok(Some(reason));
-    }
-    let named = Vec::from_iter(args.inputs.iter().filter_map(|path| path.canonicalize().ok()));
-    // A variable such as `PYTHONPATH` adds the directories that it names.
-    let variables = spec.function.environment.iter().filter(|(name, _)| *name != "PATH");
-    let entries = variables.flat_map(|(_, value)| value.split([':', ' ']));
-    let added = entries.filter_map(|it| Path::new(it.trim_end_matches("/*")).canonicalize().ok());
-    let added = added.filter(|place| spec.inputs.keys().any(|it| Path::new(it.as_str()) == place));
-    let places = Vec::from_iter(added.chain(named.clone()));
-    for directory in places.into_iter().filter(|place| place.is_dir()) {
-        let found = private_files::below(&directory, &rule).map_err(CliError::io(&directory))?;
-        if let Some(file) = found.into_iter().find(|file| !named.contains(file)) {
-            return Ok(Some(Withheld::File(file)));
-        }
-    }
-    Ok(None)
+    Ok(rule.secrets([]).check_arguments(&spec.function.arguments).err())
 }
 
 pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
     let settings = BuildSettings::of(&Config::of_project()?, BuildFlags::default());
     let rule = settings.send.rule(&VariableArgs::default())?;
+    settings.send.obey();
+    let mut inquiry = Privacy::of_store(&home::directory()?.join("store")).inquiry();
     let mut private = Vec::new();
     let mut directories = vec![std::env::current_dir().map_err(CliError::io("."))?];
     for path in &args.paths {
         let path = std::path::absolute(path).map_err(CliError::io(path))?;
         if path.is_dir() {
-            private.extend(private_files::below(&path, &rule).map_err(CliError::io(&path))?);
+            let found = private_files::below(&path, &rule, &mut inquiry);
+            private.extend(found.map_err(CliError::io(&path))?);
             directories.push(path);
         } else {
             directories.extend(path.parent().map(Path::to_owned));
@@ -107,8 +92,11 @@ pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
     }
     texts.retain(|text, _| text.len() >= TEXT_CHARS_MIN);
     let texts = texts.into_iter().map(|(text, source)| json!({ "text": text, "source": source }));
-    settings.send.obey();
-    let mut inquiry = Privacy::of_store(&home::directory()?.join("store")).inquiry();
+    let of_sources = Vec::from_iter(args.paths.iter().map(|path| {
+        let owners = inquiry.of_path(path);
+        inquiry.check(&owners, false).err().map(|it| it.to_string())
+    }));
+    args.paths.iter().for_each(|path| inquiry.name(path, Naming::Exact));
     let (restricted, foreign): (Vec<_>, Vec<_>) = args
         .paths
         .iter()
@@ -129,6 +117,7 @@ pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
         "volunteers": rule.audience.has_volunteers,
         "foreign": foreign,
         "restricted": restricted,
+        "unnamed": of_sources,
         "texts": Vec::from_iter(texts),
         "withheld": names(&|name, value| rule.check(name, value).is_err()),
         "session": names(&|name, _| disclosure::is_of_session(&name.to_string_lossy()) && !rule.is_named(name)),

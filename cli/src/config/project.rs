@@ -123,7 +123,7 @@ pub(crate) struct ProjectSettings {
     team: TeamSettings,
     workers: WorkerSettings,
     pub(super) obeyed: Restriction,
-    root: PathBuf,
+    pub(super) root: PathBuf,
 }
 
 impl ProjectSettings {

@@ -1,7 +1,7 @@
 //! Settings for what leaves this machine: section `[send]` of the user's file and of the project's.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use mesh_protocol::disclosure::{Audience, Names, Rule};
 
@@ -51,6 +51,19 @@ impl SendSettings {
     /// Declares that all work of this process has these settings. Without that, all restricted files stay here.
     pub(crate) fn obey(&self) {
         mesh_store::privacy::obey(self.project.obeyed.clone(), self.audience());
+        let root = Some(self.project.root.clone()).filter(|it| it.is_absolute());
+        let root = root.unwrap_or_else(|| mesh_recorder::root_of(Path::new(".")));
+        mesh_store::privacy::release(root, self.public_places());
+    }
+
+    /// Returns the paths of `send.public` without links. A build may yet make them.
+    fn public_places(&self) -> Vec<PathBuf> {
+        let place = |path: &Path| {
+            let (above, real) =
+                path.ancestors().find_map(|it| Some((it, it.canonicalize().ok()?)))?;
+            Some(real.components().chain(path.trim_prefix(above).components()).collect())
+        };
+        self.public.value.iter().filter_map(|it| place(&std::path::absolute(it).ok()?)).collect()
     }
 
     /// Returns the rule for watched commands, which has the team of the project. With `is_local`, they share no result.
@@ -70,7 +83,7 @@ impl SendSettings {
             exact: listed.map(Names),
             allowed: Names(self.allow.value.clone()),
             inherited: Some(std::env::vars_os().collect()),
-            public: self.public.value.iter().filter_map(|it| it.canonicalize().ok()).collect(),
+            public: self.public_places(),
             audience: self.audience(),
             ..Rule::default()
         };

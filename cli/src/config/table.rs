@@ -348,7 +348,7 @@ section! {
         default: Vec::new(),
         page: [
             "",
-            "array of directories, relative to the file, in which permissions make no file [private](privacy.md#private-files)",
+            "array of [private files](privacy.md#releasing-a-private-file) and directories that may leave, relative to the file",
             "`[]`",
         ],
     }

@@ -91,12 +91,6 @@ pub enum Withheld {
     /// The tool reads this variable, and the exact list does not have it.
     #[error("the variable {0} is not among those to send; add it to --env or the setting send.env")]
     Unlisted(String),
-    /// A directory that the command gets contains this private file.
-    #[error(
-        "{} is private by its name, content or permissions; to send it, name it with -i",
-        .0.display()
-    )]
-    File(PathBuf),
     /// The work may go to volunteers, and may use files of the other project with this root.
     #[error("volunteers must not get files of the other project in {}", .0.display())]
     Project(PathBuf),

@@ -48,6 +48,17 @@ pub(super) fn profiles_at(directory: &Path) -> Vec<PathBuf> {
     places.into_iter().filter(|it| is_cargo_profile(it)).collect()
 }
 
+/// Returns the directory of the package from which `cargo install --path` has made a program.
+pub(super) fn package_of(program: &Path) -> Option<PathBuf> {
+    let record = program.parent().filter(|it| it.ends_with("bin"))?.with_file_name(".crates.toml");
+    let (text, name) = (super::configuration::text_of(&record), program.file_name()?.to_str()?);
+    text.split("(path+file://").skip(1).find_map(|entry| {
+        let (package, programs) = entry.split_once(")\" = [")?;
+        let has_program = programs.split_once(']')?.0.contains(&format!("\"{name}\""));
+        has_program.then(|| package.replace("%20", " ").into())
+    })
+}
+
 /// The listed sources of one profile.
 #[derive(Debug)]
 struct Survey {
@@ -151,12 +162,14 @@ pub(super) fn roots_around<'a>(paths: impl Iterator<Item = &'a Path>) -> Vec<Pat
 }
 
 /// Returns the sources in all dependency files of a profile, without Cargo's downloads; `None` if one cannot be read.
-fn sources_in(profile: &Path) -> Option<BTreeSet<PathBuf>> {
+pub(super) fn sources_in(profile: &Path) -> Option<BTreeSet<PathBuf>> {
     let (mut sources, mut registries) = (BTreeSet::new(), HashMap::new());
     for list in lists_in(profile) {
         let bytes = match crate::files::read_followed(&list, LIST_BYTES_MAX) {
             Ok(bytes) => bytes,
             Err(error) if is_absence(&error) || list.is_dir() => continue,
+            // A running build holds a lease on its placeholder, and marks the outputs of that step.
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => continue,
             Err(_) => return None,
         };
         let text = String::from_utf8_lossy(&bytes).replace("\\ ", "\0");
@@ -186,7 +199,7 @@ fn lists_in(profile: &Path) -> Vec<PathBuf> {
             };
             if is_searched {
                 left.push(path);
-            } else if path.extension().is_some_and(|it| it == "d") {
+            } else if path.extension().is_some_and(|it| it == "d" || it == "Po" || it == "Plo") {
                 lists.push(path);
             }
         }
@@ -221,7 +234,7 @@ mod tests {
     }
 
     fn named(source: &Path) -> Owners {
-        Owners([(source.to_owned(), false)].into())
+        Owners::project(source, false)
     }
 
     #[test]

@@ -9,10 +9,12 @@ use std::sync::atomic::Ordering;
 
 use mesh_protocol::disclosure::Restriction;
 
-use super::cargo::{profiles_at, roots_around};
+use super::cargo::{package_of, profiles_at, roots_around};
 use super::marks::Marks;
 use super::owners::Owners;
+use super::place::Place;
 use super::projects::other_project;
+use super::secrecy::{Consent, Named, Naming, PrivateSources};
 use super::{Privacy, Refusal, process};
 
 /// Directories of the system's packages and of the kernel. They contain no project, and most inputs.
@@ -52,11 +54,16 @@ pub(super) struct Directory {
     sources: Option<PathBuf>,
     /// The [profiles of Cargo](super::cargo) whose sources its files may contain.
     profiles: Vec<PathBuf>,
+    place: Arc<Place>,
 }
 
 impl Directory {
-    /// Returns true if its files may have further owners.
+    /// Returns true if its files may have further owners, or be private.
     pub(super) fn has_owned_files(&self) -> bool {
+        self.has_marked_files() || !self.place.is_installed && !self.place.is_of_mesh
+    }
+
+    fn has_marked_files(&self) -> bool {
         self.has_marks || self.following.is_some() || !self.profiles.is_empty()
     }
 
@@ -83,12 +90,41 @@ pub struct Inquiry {
     roots: HashMap<PathBuf, Arc<[PathBuf]>>,
     /// True while the questions are about the sources of a profile.
     is_in_list: bool,
+    /// The same for the records of a configured directory.
+    pub(super) is_in_record: bool,
+    /// Paths that the user has named for this work, besides those for all work of this process.
+    pub(super) named: Named,
 }
 
 impl Inquiry {
     pub(super) fn new(privacy: Privacy) -> Self {
-        let (directories, settings, work, roots) = Default::default();
-        Self { privacy, generation: 0, directories, settings, work, roots, is_in_list: false }
+        let (directories, settings, work, roots, named) = Default::default();
+        let (generation, is_in_list, is_in_record) = Default::default();
+        Self {
+            privacy,
+            generation,
+            directories,
+            settings,
+            work,
+            roots,
+            is_in_list,
+            is_in_record,
+            named,
+        }
+    }
+
+    /// Forgets what it knows about directories, which have changed.
+    pub fn renew(&mut self) {
+        *self = Self { named: std::mem::take(&mut self.named), ..Self::new(self.privacy.clone()) };
+    }
+
+    /// Records that the user has named a path for the work that the questions are about.
+    pub fn name(&mut self, path: &Path, naming: Naming) {
+        self.named.add(path, naming);
+    }
+
+    pub(super) fn place(&mut self, directory: &Path) -> Arc<Place> {
+        Arc::clone(&self.directory(directory).place)
     }
 
     pub(super) fn set_work(&mut self, directory: &Path) {
@@ -114,7 +150,7 @@ impl Inquiry {
     fn project_at(&mut self, directory: &Path) -> Option<Owners> {
         let (restriction, has_settings) = self.settings(directory);
         let is_root = has_settings || self.privacy.0.projects.is_checkout(directory);
-        is_root.then(|| Owners([(directory.to_owned(), !restriction.is_empty())].into()))
+        is_root.then(|| Owners::project(directory, !restriction.is_empty()))
     }
 
     fn project_around(&mut self, directory: &Path) -> Owners {
@@ -137,6 +173,7 @@ impl Inquiry {
         found.has_marks = above.has_marks && marks.below(path).exists();
         found.following = marks.following(path).filter(|it| it.exists());
         found.profiles.extend(profiles_at(path));
+        found.place = Place::below(&above.place, path);
         // Levels that the sources lack, such as CMakeFiles, are passed over.
         let mirrored = || above.sources.as_ref()?.join(path.file_name()?).canonicalize().ok();
         if let Some(sources) = projects.sources_of_part(path).or_else(mirrored) {
@@ -153,7 +190,10 @@ impl Inquiry {
 
     /// Adds the owners of a directory without links in its path.
     pub(super) fn add_directory(&mut self, path: &Path, owners: &mut Owners) -> Arc<Directory> {
-        let found = if is_of_system(path) { Arc::default() } else { self.directory(path) };
+        if is_of_system(path) {
+            return Arc::new(Directory { place: Place::of_system(), ..Directory::default() });
+        }
+        let found = self.directory(path);
         owners.add(&found.project);
         owners.add(&found.others);
         found
@@ -161,9 +201,21 @@ impl Inquiry {
 
     /// Adds the owners of a file or link in such a directory.
     pub(super) fn add_file(&mut self, path: &Path, owners: &mut Owners) {
-        let around = self.add_directory(path.parent().unwrap_or(path), owners);
-        owners.add(&around.marked(&self.privacy.0.marks, path));
-        self.add_profiles(&around, path, owners);
+        let mut found = Owners::default();
+        let around = self.add_directory(path.parent().unwrap_or(path), &mut found);
+        found.add(&around.marked(&self.privacy.0.marks, path));
+        self.add_profiles(&around, path, &mut found);
+        if let Some(package) = package_of(path) {
+            found.add(&self.of_listed(&package.join("Cargo.toml")));
+            let profiles = package.ancestors().map(|it| profiles_at(&it.join("target/release")));
+            let profiles = profiles.into_iter().find(|it| !it.is_empty()).unwrap_or_default();
+            self.add_profiles(&Directory { profiles, ..Directory::default() }, path, &mut found);
+        }
+        self.apply_consent(&around.place, path, &mut found);
+        owners.add(&found);
+        if !is_of_system(path) {
+            self.add_origin(&around.place, path, owners);
+        }
     }
 
     /// Adds the owners that a step gets from the place of an output.
@@ -189,15 +241,22 @@ impl Inquiry {
             roots_around(known.chain([profile, &self.work])).into()
         }));
         let privacy = self.privacy.clone();
-        privacy.0.profiles.owners((profile, file), &roots, |source| self.of_listed(source))
+        // The answer also serves other work.
+        let named = std::mem::take(&mut self.named);
+        let owners = privacy.0.profiles.owners((profile, file), &roots, |it| self.of_listed(it));
+        self.named = named;
+        owners
     }
 
     /// Returns the owners of a source that may be gone, also with its project.
-    fn of_listed(&mut self, source: &Path) -> Owners {
+    pub(super) fn of_listed(&mut self, source: &Path) -> Owners {
         let (mut owners, source) = (self.of_path(source), self.real(source));
         let gone = source.ancestors().skip(1).take_while(|it| !it.exists());
         let is_known = |it: &&Path| self.privacy.0.marks.of_project(it).is_symlink();
         gone.filter(is_known).for_each(|it| owners.add_directory(it));
+        if !source.exists() {
+            self.add_removed(&source, &mut owners);
+        }
         owners
     }
 
@@ -245,10 +304,19 @@ impl Inquiry {
 
     /// Returns the owners of a path, and of everything below it.
     pub fn of_all_at(&mut self, path: &Path) -> Owners {
+        self.of_tree(path, Directory::has_owned_files)
+    }
+
+    /// Returns the projects among these, without a look at every file.
+    pub fn projects_at(&mut self, path: &Path) -> Owners {
+        self.of_tree(path, Directory::has_marked_files).projects()
+    }
+
+    fn of_tree(&mut self, path: &Path, is_searched: fn(&Directory) -> bool) -> Owners {
         let (mut owners, place) = (self.of_path(path), self.real(path));
         let mut left = Vec::from_iter(place.is_dir().then_some(place));
         while let Some(directory) = left.pop() {
-            let has_owned_files = self.add_directory(&directory, &mut owners).has_owned_files();
+            let has_owned_files = is_searched(&self.add_directory(&directory, &mut owners));
             for entry in directory.read_dir().into_iter().flatten().flatten() {
                 if entry.file_type().is_ok_and(|it| it.is_dir()) {
                     left.push(entry.path());
@@ -303,12 +371,14 @@ impl Inquiry {
         sum
     }
 
-    /// Returns those of some owners that have a restriction, or that volunteers of this process must not learn of.
+    /// Returns those of some owners that have a restriction, or that volunteers of this process must not learn of, and
+    /// the private files.
     pub fn restricted(&mut self, mut owners: Owners) -> Owners {
         owners.0.retain(|root, was_restricted| {
             *was_restricted = !self.restriction_at(root, *was_restricted).is_empty();
             *was_restricted || hidden_from_volunteers(root).is_some()
         });
+        owners.apply_settings();
         owners
     }
 
@@ -327,7 +397,12 @@ impl Inquiry {
                 return Err(Refusal::Volunteers(other.to_owned()));
             }
         }
-        Ok(())
+        check_sources(owners, Consent::Earlier)
+    }
+
+    /// Checks that other members may get a result with these owners. To name a private file releases no result.
+    pub fn check_result(&mut self, owners: &Owners) -> Result<(), Refusal> {
+        self.check(owners, false).and_then(|()| check_sources(owners, Consent::Given))
     }
 
     /// Records that a file is about to get data of these owners. A new file loses those of an earlier one at its path.
@@ -338,9 +413,15 @@ impl Inquiry {
         for profile in &around.profiles {
             self.privacy.0.profiles.announce_write((profile, &file), owners);
         }
+        let place = &around.place;
+        self.privacy
+            .0
+            .made
+            .announce(&file, || place.configuration.is_some() || place.ignores_file(&file));
         let mut added = owners.clone();
+        added.1.values_mut().for_each(|it| it.consent = it.consent.max(Consent::Earlier));
         added.0.retain(|root, _| !implied.0.contains_key(root));
-        if added.is_empty() && !around.has_owned_files() {
+        if added.is_empty() && !around.has_marked_files() {
             return;
         }
         let is_new = !file.exists();
@@ -368,7 +449,19 @@ impl Inquiry {
             let below = file.trim_prefix(&from);
             self.mark(&to.join(below), &marks.read(&marks.of_file(&file)));
         }
+        for file in privacy.0.made.below(&from).iter().filter(|it| **it != from) {
+            if file.symlink_metadata().is_ok_and(|it| privacy.0.made.contains(file, &it)) {
+                privacy.0.made.announce(&self.real(&to.join(file.trim_prefix(&from))), || true);
+            }
+        }
     }
+}
+
+/// Fails for the private files that have this consent or a weaker one.
+fn check_sources(owners: &Owners, least: Consent) -> Result<(), Refusal> {
+    let kept = owners.1.iter().filter(|(path, it)| it.consent >= least && !it.is_released(path));
+    let kept = PrivateSources(kept.map(|(path, it)| (path.clone(), *it)).collect());
+    if kept.0.is_empty() { Ok(()) } else { Err(Refusal::Private(kept)) }
 }
 
 fn hidden_from_volunteers(root: &Path) -> Option<&Path> {

@@ -6,6 +6,7 @@
 //! owners/restricted/HASH        mark of a project that has had a restriction
 //! owners/files/dtmp/dout/ma.o   mark of /tmp/out/a.o
 //! owners/places/ID/ma.o         the same for restricted owners, by the identity of the directory, which may be renamed
+//! owners/made/                  the same layout, for [what mesh has seen being made](super::made)
 //! ```
 //!
 //! A link is written at once and needs no block. Files have a tree, so that one look-up covers a directory without marks.
@@ -36,7 +37,7 @@ pub(super) struct Marks {
     root: PathBuf,
     /// Sets that are known to be on disk.
     sets: Mutex<HashMap<PathBuf, Owners>>,
-    writing: Mutex<()>,
+    pub(super) writing: Mutex<()>,
 }
 
 fn prefixed(prefix: &str, name: &OsStr) -> OsString {
@@ -172,7 +173,7 @@ impl Marks {
     }
 }
 
-fn replace(path: &Path, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+pub(super) fn replace(path: &Path, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     files::create_private_directory(path.parent().unwrap_or(path))?;
     let new = path.with_file_name(format!(".{}", std::process::id()));
     // A killed process with the same id may have left it.

@@ -4,6 +4,9 @@
 //! them to its outputs. Where no path shows an owner, a *mark* in the store does. Marks name projects, not their
 //! restrictions, so that a change of settings also applies to what exists.
 //!
+//! A private file is an owner too. A file is private if others may not read it, if it looks like a credential, or if git
+//! ignores it and no installer, configuration or build is known to have made it.
+//!
 //! | way out | check |
 //! |---|---|
 //! | leases, look-ups, files on demand, jobs, results for the team, fingerprints | [`Inquiry::check`] |
@@ -12,17 +15,23 @@
 //! Non-goal: following data through programs that mesh has not started.
 
 mod cargo;
+mod checkout;
+mod configuration;
 mod inquiry;
+mod made;
 mod marks;
+mod origin;
 mod owners;
+mod place;
 mod process;
 mod projects;
+mod secrecy;
 mod steps;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use parking_lot::Mutex;
@@ -31,15 +40,20 @@ use thiserror::Error;
 use self::cargo::Profiles;
 #[doc(hidden)]
 pub use self::cargo::is_cargo_profile;
+pub use self::checkout::is_tracked;
 pub use self::inquiry::{Inquiry, is_of_system};
+use self::made::Made;
 use self::marks::Marks;
+pub use self::origin::python_source_of;
 pub use self::owners::Owners;
-pub use self::process::{SettingsReader, absorb, obey, read_settings_with};
+pub use self::place::{has_credentials, has_secret_name, is_tool_state};
+pub use self::process::{SettingsReader, absorb, name, obey, read_settings_with, release};
 use self::projects::Projects;
 pub use self::projects::{PROJECT_FILE, VERSION_CONTROL, other_project, settings_in, sources_of};
+pub use self::secrecy::{Naming, PrivateSources};
 use crate::StoreError;
 
-/// Reason why something stays on this machine, with the root of a project.
+/// Reason why something stays on this machine. A path is the root of a project.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
 #[non_exhaustive]
 pub enum Refusal {
@@ -52,6 +66,9 @@ pub enum Refusal {
     /// It is not the one that has opted in to volunteers.
     #[error("volunteers must not get files of the other project in {}", .0.display())]
     Volunteers(PathBuf),
+    /// It is private, or was made from private files.
+    #[error("{0}")]
+    Private(PrivateSources),
 }
 
 impl Refusal {
@@ -70,6 +87,7 @@ pub struct Privacy(Arc<State>);
 #[derive(Debug)]
 struct State {
     marks: Marks,
+    made: Made,
     /// Rises when the mark of a file changes.
     generation: AtomicU64,
     projects: Projects,
@@ -92,6 +110,7 @@ impl Privacy {
             process::name_of(std::process::id()).map(|it| marks.read(&marks.of_name(it)));
         Self(Arc::new(State {
             marks,
+            made: Made::at(root.join("owners/made")),
             generation: AtomicU64::new(0),
             projects: Projects::default(),
             profiles: Profiles::default(),
@@ -134,7 +153,25 @@ impl Privacy {
 
     /// Returns true if other members may learn that this machine has an object.
     pub fn may_announce(&self, name: Digest) -> bool {
-        !self.inquiry().restriction(&self.of_object(name)).is_local()
+        let owners = self.of_object(name);
+        !owners.is_private() && !self.inquiry().restriction(&owners).is_local()
+    }
+
+    /// Declares that this process builds, so that later commands know what the files that it writes were made from.
+    pub fn begin_build(&self) {
+        self.0.made.is_build.store(true, Ordering::Relaxed);
+    }
+
+    /// Records that mesh has run the action that has made an object for a workspace.
+    pub fn note_product(&self, name: Digest, workspace: &Path) {
+        let records = &self.0.made.records;
+        // Without its record, it only stays on this machine.
+        let _ = records.update(&records.of_name(name), |it| it.add_directory(workspace));
+    }
+
+    /// Returns true for [such an object](Self::note_product).
+    pub fn is_product(&self, name: Digest) -> bool {
+        self.0.made.records.of_name(name).is_symlink()
     }
 
     /// Adds owners to a mark, or replaces it. Returns true if it has changed.
@@ -175,12 +212,30 @@ impl Privacy {
 
     /// Records why a step runs on this machine.
     pub fn note_refusal(&self, refusal: Refusal) {
-        self.0.refusals.lock().insert(refusal);
+        let (mut all, mut refusal) = (self.0.refusals.lock(), refusal);
+        // One line has to release all private files.
+        if let Refusal::Private(new) = &mut refusal {
+            all.retain(|known| {
+                let Refusal::Private(known) = known else { return true };
+                new.0.extend(known.0.clone());
+                false
+            });
+        }
+        all.insert(refusal);
     }
 
     /// Returns the different reasons since the last call.
     pub fn take_refusals(&self) -> BTreeSet<Refusal> {
         std::mem::take(&mut self.0.refusals.lock())
+    }
+
+    /// Records the files of a build as they are at its end.
+    pub(crate) fn seal(&self) {
+        let mut inquiry = self.inquiry();
+        self.0.made.seal(|file, found| {
+            let place = inquiry.place(file.parent().unwrap_or(file));
+            place.configuration.is_some() || place.secrecy_of(file, found).is_private()
+        });
     }
 
     /// Fails if a restriction could not be recorded, so that later commands would not know it.

@@ -1,9 +1,14 @@
-//! The projects to which data belongs.
+//! The projects to which data belongs, and the private files that it was made from.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+
+use super::secrecy::{Consent, Secrecy};
+
+/// Number of private files above which their directories stand for them.
+const SOURCES_MAX: usize = 256;
 
 /// Root of the owner in a damaged mark. It never exists.
 const UNKNOWN: &str = "/dev/null/an unknown project";
@@ -13,17 +18,33 @@ const UNKNOWN: &str = "/dev/null/an unknown project";
 pub struct Owners(
     /// Their roots, each with true if it has had a restriction.
     pub(super) BTreeMap<PathBuf, bool>,
+    /// The private files among its sources, which may be the data itself.
+    pub(super) BTreeMap<PathBuf, Secrecy>,
 );
 
 impl Owners {
     /// Returns owners that let nothing leave this machine.
     pub fn unknown() -> Self {
-        Self([(UNKNOWN.into(), true)].into())
+        Self::project(UNKNOWN.as_ref(), true)
+    }
+
+    pub(super) fn project(root: &Path, was_restricted: bool) -> Self {
+        Self([(root.to_owned(), was_restricted)].into(), BTreeMap::new())
+    }
+
+    /// Returns the projects alone, which also restrict the names and sizes of files.
+    pub fn projects(self) -> Self {
+        Self(self.0, BTreeMap::new())
+    }
+
+    /// Returns true if the data is private, and the user has not named it.
+    pub fn is_private(&self) -> bool {
+        self.1.values().any(|it| it.consent != Consent::Given)
     }
 
     /// Returns true if there are none.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.0.is_empty() && self.1.is_empty()
     }
 
     /// Adds others. Returns true if that has changed anything.
@@ -35,7 +56,27 @@ impl Owners {
                 has_changed = true;
             }
         }
-        has_changed
+        others.1.iter().fold(has_changed, |before, (path, it)| self.add_source(path, *it) || before)
+    }
+
+    pub(super) fn add_source(&mut self, path: &Path, secrecy: Secrecy) -> bool {
+        let key = path.ancestors().find(|it| self.1.contains_key(*it)).unwrap_or(path);
+        let known = self.1.get(key).copied();
+        let sum = known.map_or(secrecy, |it| it.and(secrecy));
+        self.1.insert(key.to_owned(), sum);
+        while self.1.len() > SOURCES_MAX {
+            let depth = self.1.keys().map(|it| it.iter().count()).max().unwrap_or_default();
+            for (path, secrecy) in std::mem::take(&mut self.1) {
+                let shorter = PathBuf::from_iter(path.iter().take(depth - 1));
+                self.1.entry(shorter).and_modify(|it| *it = it.and(secrecy)).or_insert(secrecy);
+            }
+        }
+        known != Some(sum)
+    }
+
+    /// Removes the private files that the settings release.
+    pub(super) fn apply_settings(&mut self) {
+        self.1.retain(|path, secrecy| !secrecy.is_released(path));
     }
 
     pub(super) fn add_directory(&mut self, directory: &Path) {
@@ -43,14 +84,22 @@ impl Owners {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let entries = self.0.iter().map(|(root, was_restricted)| {
-            [if *was_restricted { b"!" } else { b" " }, root.as_os_str().as_bytes(), b"\0"].concat()
-        });
-        entries.flatten().collect()
+        let projects = self.0.iter().map(|(root, was)| (if *was { b'!' } else { b' ' }, root));
+        let entries = projects.chain(self.1.iter().map(|(path, it)| (it.encode(), path)));
+        entries
+            .flat_map(|(kind, path)| [&[kind], path.as_os_str().as_bytes(), b"\0"].concat())
+            .collect()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Self {
-        let entries = bytes.split(|byte| *byte == 0).filter_map(<[u8]>::split_first);
-        Self(entries.map(|(kind, root)| (OsStr::from_bytes(root).into(), *kind == b'!')).collect())
+        let mut owners = Self::default();
+        for (kind, path) in bytes.split(|byte| *byte == 0).filter_map(<[u8]>::split_first) {
+            let path = PathBuf::from(OsStr::from_bytes(path));
+            match Secrecy::decode(*kind) {
+                Some(secrecy) => _ = owners.1.insert(path, secrecy),
+                None => _ = owners.0.insert(path, *kind == b'!'),
+            }
+        }
+        owners
     }
 }

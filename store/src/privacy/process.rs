@@ -1,11 +1,13 @@
 //! Facts about this process, which runs one command of one user.
 
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 
 use mesh_protocol::disclosure::{Audience, Restriction};
 use mesh_protocol::name::Digest;
 use parking_lot::Mutex;
+
+use super::secrecy::{Named, Naming};
 
 /// Returns the restriction in a file of settings, or `None` if the file is invalid.
 pub type SettingsReader = fn(&Path) -> Option<Restriction>;
@@ -13,6 +15,9 @@ pub type SettingsReader = fn(&Path) -> Option<Restriction>;
 static READER: OnceLock<SettingsReader> = OnceLock::new();
 pub(super) static OBEYED: OnceLock<(Restriction, Audience)> = OnceLock::new();
 pub(super) static ABSORBED: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
+pub(super) static NAMED: Mutex<Named> = Mutex::new(Named::new());
+/// Root of the project, and the paths of its setting `send.public`.
+pub(super) static PUBLIC: OnceLock<(PathBuf, Vec<PathBuf>)> = OnceLock::new();
 
 /// Sets the reader of settings. A program without one knows no restrictions.
 pub fn read_settings_with(reader: SettingsReader) {
@@ -27,6 +32,24 @@ pub(super) fn read(file: &Path) -> Option<Restriction> {
 /// further restriction stays on this machine. Only the first call counts.
 pub fn obey(restriction: Restriction, audience: Audience) {
     OBEYED.get_or_init(|| (restriction, audience));
+}
+
+/// Declares the paths without links that the settings of the project in `root` release. Only the first call counts.
+pub fn release(root: PathBuf, public: Vec<PathBuf>) {
+    PUBLIC.get_or_init(|| (root, public));
+}
+
+/// Records that the user has named a path for all work of this process.
+pub fn name(path: &Path, naming: Naming) {
+    NAMED.lock().add(path, naming);
+}
+
+/// Returns true if this process works in or below a directory.
+pub(super) fn works_in(directory: &Path) -> bool {
+    static CURRENT: LazyLock<PathBuf> =
+        LazyLock::new(|| std::env::current_dir().unwrap_or_default());
+    let is_inside = |it: &PathBuf| it.canonicalize().is_ok_and(|it| it.starts_with(directory));
+    CURRENT.starts_with(directory) || ABSORBED.lock().iter().any(|it| it.is_dir() && is_inside(it))
 }
 
 /// Makes a path an input of all later work of this process, as a list of items is.

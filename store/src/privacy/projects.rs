@@ -38,13 +38,25 @@ const READ_BYTES: u64 = 1 << 20;
 const OPEN_TO_ALL: u32 = 0o1002;
 
 /// Facts from files, for as long as those do not change.
-#[derive(Debug, Default)]
-struct Parsed<T>(Mutex<HashMap<PathBuf, (Stamp, T)>>);
+#[derive(Debug)]
+pub(super) struct Parsed<T>(Mutex<HashMap<PathBuf, (Stamp, T)>>);
+
+impl<T> Default for Parsed<T> {
+    fn default() -> Self {
+        Self(Mutex::default())
+    }
+}
 
 type Stamp = (u64, StatTime);
 
 impl<T: Clone> Parsed<T> {
-    fn get(&self, file: &Path, found: &Metadata, parse: impl FnOnce() -> T) -> T {
+    pub(super) fn get(
+        &self,
+        file: &Path,
+        found: &Option<Metadata>,
+        parse: impl FnOnce() -> T,
+    ) -> T {
+        let Some(found) = found else { return parse() };
         let changed = (found.ctime(), found.ctime_nsec());
         let stamp = (found.ino(), changed);
         if let Some((_, known)) = self.0.lock().get(file).filter(|it| it.0 == stamp) {
@@ -70,7 +82,7 @@ impl Projects {
     pub(super) fn settings_in(&self, directory: &Path) -> Option<Restriction> {
         let (file, closed) = (settings_in(directory)?, || Restriction::local(directory));
         let Ok(found) = file.metadata() else { return Some(closed()) };
-        Some(self.settings.get(&file, &found, || process::read(&file).unwrap_or_else(closed)))
+        Some(self.settings.get(&file, &Some(found), || process::read(&file).unwrap_or_else(closed)))
     }
 
     /// Returns true for the root of version control. No present restriction depends on that, so the answer is kept.
@@ -86,7 +98,7 @@ impl Projects {
     fn recorded(&self, directory: &Path, records: &[(&str, &str, char)]) -> Option<PathBuf> {
         records.iter().find_map(|&(name, before, after)| {
             let path = directory.join(name);
-            self.sources.get(&path, &path.metadata().ok().filter(Metadata::is_file)?, || {
+            self.sources.get(&path, &Some(path.metadata().ok().filter(Metadata::is_file)?), || {
                 let mut bytes = Vec::new();
                 File::open(&path).ok()?.take(READ_BYTES).read_to_end(&mut bytes).ok()?;
                 let text = String::from_utf8_lossy(&bytes);
@@ -96,7 +108,7 @@ impl Projects {
     }
 }
 
-fn is_checkout(directory: &Path) -> bool {
+pub(super) fn is_checkout(directory: &Path) -> bool {
     VERSION_CONTROL.iter().any(|name| directory.join(name).exists())
 }
 

@@ -71,7 +71,8 @@ impl Store {
                 let given = thunk.filter(|_| next == name);
                 let stored = given.is_none().then(|| self.read_thunk(next).ok()).flatten();
                 let Some(thunk) = given.or(stored.as_ref()) else { continue };
-                owners.add(&self.owners_of_files(&mut inquiry, thunk));
+                // Its private files are in its mark, if it was made from the files at its paths.
+                owners.add(&self.owners_of_files(&mut inquiry, thunk).projects());
                 // The paths of a thunk that a user has written say nothing.
                 for value in thunk.values() {
                     owners.add(&privacy.of_object(value.digest()));
@@ -157,6 +158,7 @@ impl Store {
         if !restricted.is_empty() {
             result.values().for_each(|it| privacy.mark_object(it.digest(), &restricted));
         }
+        owners.apply_settings();
         // A directory may yet become a project.
         if let Ok(thunk) = self.read_thunk(name) {
             owners.add_directory(thunk.spec().function.working_directory.as_str().as_ref());
@@ -208,7 +210,7 @@ impl Store {
         // It was free to leave when it was made, and stays so when CI removes its checkout.
         let (mut inquiry, mut restriction) = (privacy.inquiry(), Restriction::default());
         owners.0.keys().for_each(|root| restriction.add(&inquiry.settings(root).0));
-        (!restriction.is_local()).then_some(restriction.readers)
+        (!restriction.is_local() && owners.1.is_empty()).then_some(restriction.readers)
     }
 
     /// Removes the marks of files, objects and results that are gone.
@@ -221,6 +223,7 @@ impl Store {
         let is_used =
             |name: Digest| is_of_result(&name.sha256) || self.inner().layout.blob(name).exists();
         self.privacy().0.marks.sweep(is_used);
+        self.privacy().0.made.records.sweep(is_used);
         Ok(())
     }
 }

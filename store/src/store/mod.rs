@@ -389,6 +389,7 @@ impl Store {
     /// even while clones of this handle exist. For the end of a process that does not wait for its
     /// threads. Ends the session, and collects garbage if the store exceeds its quota.
     pub fn close(&self) -> Result<(), StoreError> {
+        self.0.privacy.seal();
         let flushed = self.0.committer.close();
         self.0.session.end();
         self.collect_before_exit();
@@ -399,6 +400,7 @@ impl Store {
     /// Closes the store like [`Store::close`], but skips everything that may take long, for a
     /// process that must end at once. A power failure within moments may lose its pins and revocations.
     pub fn close_quickly(&self) {
+        self.0.privacy.seal();
         self.0.session.end();
         self.0.memo.close();
     }

@@ -210,6 +210,36 @@ END
 }
 
 #[test]
+fn what_a_local_action_has_encoded_stays_here_if_its_source_is_private() {
+    let (Some(project), Some(members)) = (Project::new("double-conversion"), team()) else {
+        return;
+    };
+    let mut random = mesh_tests::Random::new();
+    let hiding = random.choose(&["chmod 600 chain/phrase", "echo phrase > .gitignore"]);
+    let local = random.choose(&["local = True", "tags = ['no-remote']", "tags = ['local']"]);
+    let lines = format!(
+        r#"git init -q; mkdir chain; echo 1 > chain/open; cat > chain/BUILD << 'END'
+genrule(name = "turned", srcs = glob(["phr*"]), outs = ["turned.out"], cmd = "rev $< > $@", {local})
+genrule(name = "joined", srcs = ["turned"], outs = ["joined.out"], cmd = "cat $< > $@")
+genrule(name = "free", srcs = ["open"], outs = ["free.out"], cmd = "rev $< $< > $@")
+genrule(name = "later", srcs = ["free"], outs = ["later.out"], cmd = "cat $< $< > $@")
+END
+        echo lortnoc > chain/phrase; WHERE=--remote-only meshed control build //chain:joined
+        echo yranac > chain/phrase; {hiding}; WHERE=--remote-only meshed private build //chain:all
+        grep -x canary bazel-bin/chain/joined.out"#
+    );
+    let said = project.run(members.home(0), "first", &lines);
+    assert_eq!(
+        ["control", "private"].map(|it| project.counts(it)),
+        [[1, 0, 1], [3, 0, 2]],
+        "{said}"
+    );
+    assert!(said.contains(r#"send.public = ["chain/phrase"]"#), "{said}");
+    assert_ne!(stored(&members, "control"), "");
+    assert_eq!(stored(&members, "canary"), "");
+}
+
+#[test]
 fn a_failed_build_ends_its_other_actions_in_silence() {
     let (Some(project), Some(members)) = (Project::new("double-conversion"), team()) else {
         return;

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::SystemTime;
 
+use data_encoding::BASE64;
 use memchr::memmem::find_iter;
 use mesh_tests::{Random, TestMesh, binary, finished, rounds, wait_until};
 use tempfile::TempDir;
@@ -24,20 +25,40 @@ const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 /// Size from which a file is a compiler, or mesh itself.
 const TOOL_BYTES: u64 = 8 << 20;
 
-/// Returns the lines of a part.
-fn part(name: &str) -> Vec<String> {
-    let text =
-        fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/projects/restrictions/parts"))
-            .unwrap();
+/// Returns the lines of a part in the project of this name.
+fn part_of(project: &str, name: &str) -> Vec<String> {
+    let projects = Path::new(env!("CARGO_MANIFEST_DIR")).join("projects");
+    let text = fs::read_to_string(projects.join(project).join("parts")).unwrap();
     let lines = text.split_once(&format!("\n[{name}]\n")).unwrap().1.lines();
     lines.take_while(|line| !line.is_empty()).map(str::to_owned).collect()
 }
 
-/// Returns the traced texts in some bytes, and in all that is compressed in them.
-fn texts_in(bytes: &[u8]) -> BTreeSet<String> {
+fn part(name: &str) -> Vec<String> {
+    part_of("restrictions", name)
+}
+
+/// Returns the traced texts in some bytes, also those that `rev` and `base64` have encoded, up to `depth` times.
+fn encoded_texts_in(bytes: &[u8], depth: u32) -> BTreeSet<String> {
     let found = find_iter(bytes, TRACED)
         .filter_map(|at| bytes[at + TRACED.len()..].get(.."canary-0001".len()));
     let mut texts = BTreeSet::from_iter(found.map(|it| String::from_utf8_lossy(it).into_owned()));
+    // The encoded forms of `traced-`, and the lengths of whole texts.
+    for (form, length) in [("-decart", 18), ("dHJhY2Vk", 24), ("kV2YhJHd", 24)] {
+        for at in find_iter(bytes, form).filter(|_| depth > 0) {
+            let backwards = bytes[..at + form.len()].iter().rev().take(length).copied().collect();
+            let decoded = bytes.get(at..at + length).and_then(|it| BASE64.decode(it).ok());
+            texts.extend(encoded_texts_in(
+                &decoded.filter(|_| form == "dHJhY2Vk").unwrap_or(backwards),
+                depth - 1,
+            ));
+        }
+    }
+    texts
+}
+
+/// Returns the traced texts in some bytes, and in all that is compressed in them.
+fn texts_in(bytes: &[u8]) -> BTreeSet<String> {
+    let mut texts = encoded_texts_in(bytes, 2);
     for at in find_iter(bytes, &ZSTD_MAGIC) {
         let mut plain = Vec::new();
         // Other data may follow the frame.
@@ -48,7 +69,8 @@ fn texts_in(bytes: &[u8]) -> BTreeSet<String> {
 }
 
 /// A requester, and what one other member has held.
-struct Trial {
+pub(super) struct Trial {
+    project: &'static str,
     members: TestMesh,
     place: TempDir,
     searched: BTreeMap<PathBuf, (u64, SystemTime)>,
@@ -58,8 +80,18 @@ struct Trial {
 
 impl Trial {
     fn new() -> Self {
+        Self::of("restrictions")
+    }
+
+    pub(super) fn part(&self, name: &str) -> Vec<String> {
+        part_of(self.project, name)
+    }
+
+    /// Begins a trial with the parts of a project.
+    pub(super) fn of(project: &'static str) -> Self {
         let (searched, held, cases) = Default::default();
         Self {
+            project,
             members: TestMesh::on_loopback(2),
             place: TempDir::new().unwrap(),
             searched,
@@ -69,13 +101,13 @@ impl Trial {
     }
 
     /// Runs a script in the directory for a text, and returns it with its messages.
-    fn run(&self, text: &str, script: &str) -> String {
+    pub(super) fn run(&self, text: &str, script: &str) -> String {
         let top = self.place.path().canonicalize().unwrap().join(text);
         fs::create_dir_all(&top).unwrap();
         let mut command = Command::new("sh");
         command
             .arg("-ec")
-            .arg(part("prelude").join("\n") + "\n" + script)
+            .arg(self.part("prelude").join("\n") + "\n" + script)
             .current_dir(&top)
             .env_clear();
         command.env("PATH", format!("{}:/usr/bin:/bin", binary().parent().unwrap().display()));
@@ -103,14 +135,14 @@ impl Trial {
         }
     }
 
-    fn other_has(&mut self, text: &str) -> bool {
+    pub(super) fn other_has(&mut self, text: &str) -> bool {
         let home = self.members.home(1).home().to_owned();
         self.search(&home);
         self.held.iter().any(|it| it.starts_with(text))
     }
 
     /// Runs a script with a restriction and without.
-    fn case(&mut self, restriction: &str, script: &str) {
+    pub(super) fn case(&mut self, restriction: &str, script: &str) {
         self.cases += 1;
         let [canary, public] = ["canary", "public"].map(|kind| format!("{kind}-{:04}", self.cases));
         let log = self.run(&canary, &format!("restrict() {{ {restriction}; }}\n{script}"));
@@ -119,25 +151,24 @@ impl Trial {
         assert!(self.other_has(&public), "without a restriction, nothing was sent: {log}");
     }
 
-    /// Runs cases that use each line of a part once, before they use any again.
-    fn draw(&mut self, prelude: &str, commands: &str, count: u64) {
+    /// Runs cases that use each line of a part once, before they use any again. The first part has the restrictions.
+    pub(super) fn draw<const N: usize>(&mut self, prelude: &str, parts: [&str; N], count: u64) {
         let mut random = Random::new();
-        let mut left = ["restriction", "layout", "derivation", "start", commands]
-            .map(|name| (name, Vec::new()));
+        let mut left = parts.map(|name| (name, Vec::new()));
         for _ in 0..rounds(count) {
-            let [restriction, script @ ..] = left.each_mut().map(|(name, lines)| {
+            let lines = left.each_mut().map(|(name, lines)| {
                 if lines.is_empty() {
-                    *lines = part(name);
+                    *lines = self.part(name);
                 }
                 lines.swap_remove(random.below(lines.len() as u64) as usize)
             });
-            self.case(&restriction, &format!("{prelude}\n{}", script.join("\n")));
+            self.case(&lines[0], &format!("{prelude}\n{}", lines[1..].join("\n")));
         }
         self.finish();
     }
 
     /// Lets the requester hand over all its results.
-    fn finish(&mut self) {
+    pub(super) fn finish(&mut self) {
         wait_until_copied(self.members.home(0));
         self.members.home(0).ok(["stop"]);
         assert!(!self.other_has("canary"), "{:?}", self.held);
@@ -150,14 +181,18 @@ impl Trial {
     }
 }
 
+fn parts(commands: &str) -> [&str; 5] {
+    ["restriction", "layout", "derivation", "start", commands]
+}
+
 #[test]
 fn no_other_member_holds_the_canary() {
-    Trial::new().draw("", "command", 6);
+    Trial::new().draw("", parts("command"), 6);
 }
 
 #[test]
 fn no_other_member_holds_the_canary_in_many_cases() {
-    Trial::new().draw("", "command", 60);
+    Trial::new().draw("", parts("command"), 60);
 }
 
 #[test]
@@ -165,7 +200,7 @@ fn no_other_member_holds_the_canary_of_cmake_cargo_or_python() {
     let Some(python) = crate::thunks::python::python() else { return };
     let rust = Path::new(env!("CARGO")).parent().unwrap().display();
     let prelude = format!("PYTHON={}; PATH=$PATH:{rust}", python.display());
-    Trial::new().draw(&prelude, "large command", part("large command").len() as u64);
+    Trial::new().draw(&prelude, parts("large command"), part("large command").len() as u64);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
 use mesh_protocol::disclosure::{self, ROOT_VARIABLE};
-use mesh_store::privacy::{Inquiry, Owners};
+use mesh_store::privacy::{Inquiry, Naming, Owners};
 use serde::Serialize;
 
 use super::block::InputBlock;
@@ -28,7 +28,7 @@ pub struct RecordedCommand {
     pub environment: BTreeMap<OsString, OsString>,
     /// True if the result depends on modification times.
     pub compares_times: bool,
-    /// Parts of its words that come from a list, such as the output of `find`. They release no private file.
+    /// Parts of its words that come from a list, such as the output of `find`. They release only files that are merely ignored.
     #[serde(skip)]
     pub listed: Vec<OsString>,
     /// Its standard input, if it is one of many. Without one, its encoding is that of release 0.1.0.
@@ -47,6 +47,42 @@ impl RecordedCommand {
     pub(crate) fn owners(&self, inquiry: &mut Inquiry) -> Owners {
         let spelled = self.environment.get(std::ffi::OsStr::new("PWD"));
         inquiry.of_work_in(&self.directory, spelled.map(AsRef::as_ref))
+    }
+
+    /// Returns its words as paths, except for those that come from a list.
+    pub(crate) fn typed_paths(&self) -> impl Iterator<Item = PathBuf> {
+        let mut next = 0;
+        let typed = self.words.iter().filter(move |word| {
+            let text = word.to_string_lossy();
+            // There may be thousands of items, and words have them in their order.
+            let mut items = (next..self.listed.len()).chain(0..next);
+            let item = items.find(|at| text.contains(&*self.listed[*at].to_string_lossy()));
+            next = item.unwrap_or(next);
+            item.is_none()
+        });
+        typed.map(|word| self.directory.join(word))
+    }
+
+    /// Returns its words and their parts as paths, which need not exist.
+    pub(crate) fn mentioned_paths(&self) -> impl Iterator<Item = PathBuf> {
+        use std::os::unix::ffi::OsStrExt;
+        /// Characters that separate paths in a line of a shell, or in an option.
+        const SEPARATORS: &[u8] = b" \t\n'\"<>|;&()=,";
+        let parts = self.words.iter().map(|it| it.as_bytes()).flat_map(|bytes| {
+            let quoted = bytes.split(|byte| b"'\"".contains(byte)).skip(1).step_by(2);
+            bytes.split(|byte| SEPARATORS.contains(byte)).chain(quoted).chain([bytes])
+        });
+        let parts = std::collections::BTreeSet::from_iter(parts.filter(|part| !part.is_empty()));
+        parts.into_iter().map(|part| self.directory.join(std::ffi::OsStr::from_bytes(part)))
+    }
+
+    /// Releases the private files that the user has named in its words.
+    pub(crate) fn name_files(&self, inquiry: &mut Inquiry) {
+        let items = self.listed.iter().map(|item| self.directory.join(item));
+        self.mentioned_paths().chain(items).for_each(|it| inquiry.name(&it, Naming::Mention));
+        self.typed_paths()
+            .filter(|it| it.is_file())
+            .for_each(|it| inquiry.name(&it, Naming::Exact));
     }
 
     /// Notes which of its variables the user has named.

@@ -4,7 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
-use super::system;
+pub(crate) use mesh_store::privacy::python_source_of as source_of;
 
 /// Effect of looking at a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,13 +32,6 @@ pub(crate) const PYTHON_CACHE: &str = "__pycache__";
 /// Returns true for a path in such a directory. Python checks these files against their sources.
 pub(crate) fn is_python_cache(path: &Path) -> bool {
     path.iter().any(|step| step == PYTHON_CACHE)
-}
-
-/// Returns the source of a compiled Python module.
-pub(crate) fn source_of(compiled: &Path) -> Option<PathBuf> {
-    let cache = compiled.parent().filter(|it| it.ends_with(system::PYTHON_CACHE))?;
-    let module = compiled.file_name()?.to_str()?.split('.').next()?;
-    Some(cache.with_file_name(format!("{module}.py")))
 }
 
 /// Parts of the paths of installed scripts.

@@ -1,4 +1,4 @@
-//! Follows the data of [restricted projects](mesh_store::privacy) through the processes of a command.
+//! Follows the data of [restricted projects and private files](mesh_store::privacy) through the processes of a command.
 //!
 //! A process that has read such a file passes its owners to the files that it writes, and to its descendants. If its
 //! output is a pipe, as in `$(cat key)` and `cat key | tr a b > copy`, it also passes them to its parent.
@@ -7,23 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 
 use mesh_frontend::Inode;
-use mesh_store::privacy::{Inquiry, Owners, PROJECT_FILE, Privacy, is_of_system};
+use mesh_store::privacy::{Inquiry, Owners, PROJECT_FILE, Privacy, is_of_system, is_tool_state};
 use mesh_watch::process::ancestors::{ancestors, process_of, program_of};
 use mesh_watch::{Change, Pid, SystemCall};
 
 use crate::os::paths::absolute;
 
-/// Directories in which tools keep state for all projects: a variable, its default below `HOME`, and a path below that.
-/// With marks there, one private build would restrict all later ones.
-const TOOL_STATE: [(&str, &str, &str); 5] = [
-    ("CARGO_HOME", ".cargo", ""),
-    ("RUSTUP_HOME", ".rustup", ""),
-    ("CCACHE_DIR", ".cache/ccache", ""),
-    ("XDG_CACHE_HOME", ".cache", "fontconfig"),
-    ("MESH_HOME", ".local/share/mesh", ""),
+/// Programs, and the endings of the paths in which they keep only their own bookkeeping or login. Neither decides what they write.
+const OWN_FILES: [(&str, &[&str]); 4] = [
+    ("git", &[".git", ".git/config", "FETCH_HEAD", ".gitconfig", "git/config"]),
+    ("cargo", &[".git/config", ".gitconfig", "git/config", ".cargo/credentials.toml"]),
+    ("ninja", &[".ninja_log", ".ninja_deps"]),
+    ("node", &[".npmrc"]),
 ];
 
 /// Number of writers from which those that have ended are forgotten.
@@ -45,8 +42,7 @@ pub struct Flows {
 
 impl Flows {
     /// Begins to follow a command that has data of these owners from its start.
-    pub fn new(privacy: &Privacy, common: Owners) -> Self {
-        let mut inquiry = privacy.inquiry();
+    pub fn new(privacy: &Privacy, mut inquiry: Inquiry, common: Owners) -> Self {
         let common = inquiry.restricted(common);
         privacy.note_use(&common);
         let (readers, written, marked) = Default::default();
@@ -63,6 +59,8 @@ impl Flows {
                 }
                 if !has(libc::O_WRONLY | libc::O_TRUNC) {
                     self.read(pid, path);
+                } else if !has(libc::O_TRUNC) {
+                    self.keep_content(path);
                 }
                 if has(libc::O_WRONLY | libc::O_RDWR) {
                     self.write(pid, path);
@@ -88,10 +86,10 @@ impl Flows {
                     self.inquiry.mark_moved(from, to, &owners);
                 }
                 if !from.is_file() {
-                    self.inquiry = self.privacy.inquiry();
+                    self.inquiry.renew();
                 }
             }
-            SystemCall::Change(Change::Make(_)) => self.inquiry = self.privacy.inquiry(),
+            SystemCall::Change(Change::Make(_)) => self.inquiry.renew(),
             _ => {}
         }
     }
@@ -102,16 +100,25 @@ impl Flows {
             let owners = self.inquiry.of_path(absolute(path).as_deref().unwrap_or(path));
             let owners = self.inquiry.restricted(owners);
             if self.common.clone().add(&owners) && !reads_only_dependencies(pid, path) {
-                self.receive(pid, &owners);
+                self.receive(pid, &if is_own_file(pid, path) { owners.projects() } else { owners });
             }
+        }
+    }
+
+    /// Keeps a private file private, although a process is about to add to it.
+    fn keep_content(&mut self, path: &Path) {
+        if let Some(path) = absolute(path).filter(|it| it.is_file() && takes_marks(it)) {
+            let owners = self.inquiry.of_path(&path);
+            let owners = self.inquiry.restricted(owners);
+            self.mark(&path, &owners);
         }
     }
 
     fn write(&mut self, pid: Pid, path: &Path) {
         let Some(path) = absolute(path).filter(|it| takes_marks(it)) else { return };
         self.mark(&path, &self.of_process(pid));
-        if path.ends_with(PROJECT_FILE) {
-            self.inquiry = self.privacy.inquiry();
+        if path.ends_with(PROJECT_FILE) || path.ends_with(".gitignore") {
+            self.inquiry.renew();
         }
         if self.written.len() > WRITERS_MAX {
             self.forget_ended();
@@ -203,9 +210,6 @@ pub fn mark_unwatched(
     owners.add(&inquiry.of_work_in(directory, None));
     paths.iter().filter(|it| it.exists()).for_each(|it| _ = owners.add(&inquiry.of_path(it)));
     let owners = inquiry.restricted(owners);
-    if owners.is_empty() {
-        return owners;
-    }
     let named = words.iter().zip(words.iter().skip(1).map(Some).chain([None]));
     let named = named.filter_map(|(word, next)| match &**word {
         "-o" | "-MF" | "--out-dir" => next.map(|it| &**it),
@@ -233,7 +237,8 @@ pub fn mark_unwatched(
 /// steps run, so the free ones stay free.
 fn reads_only_dependencies(pid: Pid, path: &Path) -> bool {
     const BYTES_MAX: u64 = 4 << 20;
-    path.extension().is_some_and(|it| it == "d")
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    [".d", ".Po", ".Plo", ".dep", "depend", "depend.make"].iter().any(|it| name.ends_with(it))
         && program_of(pid)
             .is_some_and(|it| ["make", "gmake", "ninja"].iter().any(|name| it == *name))
         && mesh_store::files::read(path, BYTES_MAX).is_ok_and(|text| {
@@ -242,16 +247,15 @@ fn reads_only_dependencies(pid: Pid, path: &Path) -> bool {
         })
 }
 
+fn is_own_file(pid: Pid, path: &Path) -> bool {
+    let Some(program) = program_of(pid) else { return false };
+    OWN_FILES.iter().any(|(name, all)| program == *name && all.iter().any(|it| path.ends_with(it)))
+}
+
 /// Returns false for devices, and for the state that tools keep for all projects.
 pub(crate) fn takes_marks(path: &Path) -> bool {
-    static SHARED: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
-        let variable =
-            |name| std::env::var_os(name).map(PathBuf::from).filter(|it| it.is_absolute());
-        Vec::from_iter(TOOL_STATE.into_iter().filter_map(|(name, default, below)| {
-            Some(variable(name).or_else(|| Some(variable("HOME")?.join(default)))?.join(below))
-        }))
-    });
-    !SHARED.iter().any(|it| path.starts_with(it))
+    // With marks there, one private build would restrict all later ones.
+    !is_tool_state(path)
         && !path.starts_with("/proc")
         // Python uses such a file only together with its source.
         && !path.parent().is_some_and(|it| it.ends_with("__pycache__"))

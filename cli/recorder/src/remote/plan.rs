@@ -136,6 +136,9 @@ impl RemotePlanner {
         let usual =
             if prediction.common.is_empty() { usual_paths(&command) } else { Footprint::new() };
         let sharing = self.sharing.for_command(&command, options.is_test());
+        if matches!(options.role, Role::Single | Role::Item(_)) {
+            sharing.trust_words(&command);
+        }
         let source = (command, options);
         let draft =
             Draft { spec, source, keys, variables, left_behind, sharing, usual, trees: None };

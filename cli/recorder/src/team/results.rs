@@ -60,7 +60,7 @@ impl Team {
             project: team.project.clone(),
             root: team.root.clone(),
             rule: Arc::clone(rule),
-            sharing: Sharing::new(store, &team.root, shared, Arc::clone(rule)),
+            sharing: Sharing::new(store, &team.root, shared, Arc::clone(rule)).for_results(),
             exchange,
             effort: Mutex::default(),
             refusals: Mutex::default(),
@@ -79,7 +79,7 @@ impl Team {
         }
         let mut inquiry = self.store.privacy().inquiry();
         let owners = command.owners(&mut inquiry);
-        inquiry.check(&owners, false).map_err(Unshareable::of_error)?;
+        inquiry.check_result(&owners).map_err(Unshareable::of_error)?;
         let outgoing = self.rule.outgoing(&command.environment, &command.words);
         if outgoing.map_err(Unshareable::Withheld)? != command.environment {
             return Err(Unshareable::SecretVariable);

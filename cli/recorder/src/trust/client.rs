@@ -16,6 +16,9 @@ pub(super) const EXTERNAL: &str = "external";
 /// Directory of an output base in which actions run.
 const ROOTS: &str = "execroot";
 
+/// Directory of an action with the outputs of other actions.
+pub(super) const OUTPUTS: &str = "bazel-out";
+
 /// File that marks an output base.
 const MARK: &str = "DO_NOT_BUILD_HERE";
 
@@ -105,8 +108,12 @@ impl Client {
 
     /// Returns true for a path without links that Bazel has made or fetched, also with another output base.
     pub(super) fn owns(&self, place: &Path) -> bool {
+        self.owns_directly(place) || place.ancestors().any(|it| it.join(MARK).exists())
+    }
+
+    /// Returns the same for the servers that run.
+    pub(super) fn owns_directly(&self, place: &Path) -> bool {
         self.output_bases.iter().chain(&self.own).any(|it| place.starts_with(it))
-            || place.ancestors().any(|it| it.join(MARK).exists())
     }
 }
 

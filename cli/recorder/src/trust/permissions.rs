@@ -1,20 +1,16 @@
 //! Tells files that their owner has closed to other users from those that a umask has closed.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::Path;
 
 use mesh_protocol::disclosure::{self, Rule};
-use parking_lot::Mutex;
+use mesh_store::privacy;
 
 use crate::model::system::{PYTHON_CACHE, source_of};
 use crate::programs::table::CONDA_RECORDS;
 
 /// File that marks a virtual environment of Python.
-pub(super) const VIRTUAL_ENVIRONMENT: &str = "pyvenv.cfg";
+const VIRTUAL_ENVIRONMENT: &str = "pyvenv.cfg";
 
 /// Returns true if the permissions of a path without links, which has this mode, make it private.
 pub(super) fn is_closed_on_purpose(place: &Path, mode: u32, rule: &Rule) -> bool {
@@ -38,24 +34,10 @@ fn explains(root: &Path, place: &Path, mode: u32) -> bool {
 
 /// Returns true for a file of a checkout that git tracks, for its compiled form, and for the directories of both.
 fn is_tracked(root: &Path, place: &Path) -> bool {
-    static TRACKED: Mutex<BTreeMap<PathBuf, BTreeSet<PathBuf>>> = Mutex::new(BTreeMap::new());
     let source = source_of(place);
     let place = source
         .as_deref()
         .or(place.parent().filter(|_| place.ends_with(PYTHON_CACHE)))
         .unwrap_or(place);
-    let mut all = TRACKED.lock();
-    let tracked = all.entry(root.to_owned()).or_insert_with(|| tracked_in(root));
-    tracked.range(place.to_owned()..).next().is_some_and(|file| file.starts_with(place))
-}
-
-fn tracked_in(root: &Path) -> BTreeSet<PathBuf> {
-    let mut git = Command::new("git");
-    git.args(["-c", "core.fsmonitor=false", "ls-files", "-z"])
-        .current_dir(root)
-        .stdin(Stdio::null());
-    // Without git, the files stay private.
-    let names = git.output().map_or_default(|done| done.stdout);
-    let names = names.split(|byte| *byte == 0).filter(|name| !name.is_empty());
-    names.map(|name| root.join(OsStr::from_bytes(name))).collect()
+    privacy::is_tracked(root, place)
 }

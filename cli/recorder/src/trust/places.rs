@@ -11,6 +11,32 @@ use super::sharing::Sharing;
 use crate::model::only_here::OnlyHere;
 use crate::model::system;
 
+/// Endings of the names of the files with Bazel's rules and options.
+const RULE_FILES: [&str; 5] = ["BUILD", "WORKSPACE", ".bazel", ".bzl", "bazelrc"];
+
+const LOCK: &str = "MODULE.bazel.lock";
+
+/// Texts in these files, without spaces, that make Bazel run an action by itself.
+const LOCAL: [&str; 8] = [
+    "local=True",
+    "local=1",
+    "\"local\"",
+    "'local'",
+    "=local",
+    "no-remote",
+    "no-sandbox",
+    "strategy",
+];
+
+/// What a search of the places has found besides the files that are private at first sight.
+#[derive(Default)]
+struct Rules {
+    /// The rules and options of Bazel, without spaces.
+    text: String,
+    /// Files that git ignores, or that were made from private ones.
+    ignored: Vec<PathBuf>,
+}
+
 /// The places from which a client takes its inputs.
 #[derive(Debug)]
 pub(super) struct ClientPlaces {
@@ -20,6 +46,8 @@ pub(super) struct ClientPlaces {
     pub(super) sharing: Sharing,
     /// Directories to which links lead. As for a project, the permissions of those above them do not count.
     linked: Vec<PathBuf>,
+    /// A private file that the client may have read by itself.
+    pub(super) within_reach: Option<PathBuf>,
 }
 
 impl ClientPlaces {
@@ -30,8 +58,10 @@ impl ClientPlaces {
         sharing: Sharing,
     ) -> Result<(Self, Vec<PathBuf>), OnlyHere> {
         let (mut links, mut files) = (client.links(), Vec::new());
-        let mut places = Self { workspace: workspace.into(), client, sharing, linked: Vec::new() };
-        let mut private = places.search(workspace, &mut links)?;
+        let (linked, within_reach, mut rules) = Default::default();
+        let mut places =
+            Self { workspace: workspace.into(), client, sharing, linked, within_reach };
+        let mut private = places.search(workspace, &mut links, &mut rules)?;
         // Links in private directories come last, so that they do not make private what an open one leads to.
         loop {
             if let Some(link) = links.pop() {
@@ -39,11 +69,11 @@ impl ClientPlaces {
                 if places.check_way(&link, &place).and(places.check(&place)).is_err() {
                     private.push(place);
                 } else if place.is_dir() {
-                    private.extend(places.search(&place, &mut links)?);
+                    private.extend(places.search(&place, &mut links, &mut rules)?);
                 }
                 continue;
             }
-            let Some(path) = private.pop() else { return Ok((places, files)) };
+            let Some(path) = private.pop() else { break };
             // What mesh cannot read, the client cannot read either.
             let Ok(found) = path.symlink_metadata() else { continue };
             let is_released = || places.sharing.check_content(&path).is_ok();
@@ -57,10 +87,46 @@ impl ClientPlaces {
                 files.push(path);
             }
         }
+        let Rules { text, ignored } = rules;
+        let is_named = |file: &&PathBuf| {
+            file.file_name().is_some_and(|it| text.contains(&*it.to_string_lossy()))
+        };
+        let has_local_actions = LOCAL.iter().any(|it| text.contains(it));
+        let mut all = files.iter().chain(&ignored);
+        places.within_reach = all
+            .clone()
+            .find(is_named)
+            .or_else(|| all.next().filter(|_| has_local_actions))
+            .cloned();
+        // An ignored directory can be large, and a template is named.
+        files.extend(ignored.iter().filter(is_named).cloned());
+        Ok((places, files))
     }
 
-    fn search(&self, directory: &Path, links: &mut Vec<PathBuf>) -> Result<Vec<PathBuf>, OnlyHere> {
-        private_files::with_links(directory, &self.sharing.rule, links).map_err(OnlyHere::of_error)
+    fn search(
+        &self,
+        directory: &Path,
+        links: &mut Vec<PathBuf>,
+        rules: &mut Rules,
+    ) -> Result<Vec<PathBuf>, OnlyHere> {
+        let note = |file: &Path| {
+            let name = file.file_name().unwrap_or_default().to_string_lossy();
+            if self.client.owns_directly(file) {
+                return false;
+            }
+            if RULE_FILES.iter().any(|it| name.ends_with(it)) {
+                let text = std::fs::read_to_string(file).unwrap_or_default();
+                rules.text.extend(text.split(' '));
+            }
+            // Bazel's own settings and its lock file are no inputs.
+            if !name.contains("bazelrc") && name != LOCK && self.sharing.check_origin(file).is_err()
+            {
+                rules.ignored.push(file.to_owned());
+            }
+            false
+        };
+        private_files::with_links(directory, &self.sharing.rule, links, note)
+            .map_err(OnlyHere::of_error)
     }
 
     /// Returns the place to which a link leads, if that is a new one of the user.

@@ -1,6 +1,5 @@
 //! Files that other members may read and change. A dishonest one can claim that its command needs any of them.
 
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -10,20 +9,18 @@ use std::sync::{Arc, LazyLock};
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::name::Digest;
 use mesh_store::Store;
-use mesh_store::privacy::{Inquiry, Owners, Privacy};
+use mesh_store::privacy::{
+    self, Inquiry, Naming, Owners, Privacy, has_credentials, has_secret_name,
+};
 use mesh_watch::walk::Walk;
 use parking_lot::Mutex;
 
 use super::permissions::is_closed_on_purpose;
-use super::private_files::{has_credentials, has_secret_name};
 use crate::model::command::RecordedCommand;
 use crate::model::only_here::OnlyHere;
 use crate::model::system;
 use crate::os::project::root_of;
 use crate::programs::table::CONDA_RECORDS;
-
-/// Characters that separate paths in a line of a shell, or in an option.
-const SEPARATORS: &[u8] = b" \t\n'\"<>|;&()=,";
 
 /// Directories of the system with files that no package has installed, and that programs read.
 const CONFIGURATION: &[&str] = &["/etc", "/var/cache/fontconfig"];
@@ -70,6 +67,8 @@ pub(crate) struct Sharing {
     inquiry: Arc<Mutex<Inquiry>>,
     /// Owners of the directory of the command, and of the paths in its words.
     owners: Owners,
+    /// True if they apply to results for the team, which no named private file may have entered.
+    is_for_results: bool,
 }
 
 /// Returns the user's home directory. getpwuid(3) would load modules of NSS, which crash a static program.
@@ -98,7 +97,11 @@ impl Sharing {
         rule: Arc<Rule>,
     ) -> Self {
         let shared = shared.iter().filter_map(|path| directory.join(path).canonicalize().ok());
-        let (shared, named) = shared.partition(|place| place.is_dir());
+        let (mut shared, mut named): (Vec<_>, Vec<_>) = shared.partition(|place| place.is_dir());
+        shared.iter().for_each(|it| privacy::name(it, Naming::Directory));
+        named.iter().for_each(|it| privacy::name(it, Naming::Exact));
+        named.extend(rule.public.iter().filter(|it| it.is_file()).cloned());
+        shared.extend(rule.public.iter().filter(|it| it.is_dir() && has_secret_name(it)).cloned());
         let software = system::DIRECTORIES.iter().filter(|it| !CONFIGURATION.contains(it));
         let mut rules = Self {
             directory: directory.to_owned(),
@@ -113,6 +116,7 @@ impl Sharing {
             privacy: store.privacy().clone(),
             inquiry: Arc::new(store.privacy().inquiry().into()),
             owners: Owners::default(),
+            is_for_results: false,
         };
         rules.project = [root_of(directory), directory.to_owned()]
             .into_iter()
@@ -130,32 +134,29 @@ impl Sharing {
         Self { inquiry: Arc::new(self.privacy.inquiry().into()), ..self.clone() }
     }
 
+    /// Returns the rules for the results that a team shares.
+    pub(crate) fn for_results(self) -> Self {
+        Self { is_for_results: true, ..self }
+    }
+
+    /// Records that the words of a command come from the user, and so release the private files that they name.
+    pub(crate) fn trust_words(&self, command: &RecordedCommand) {
+        command.name_files(&mut self.inquiry.lock());
+    }
+
     /// Adds the files that the words of a command name, and the installations of its programs.
     pub(crate) fn for_command(&self, command: &RecordedCommand, is_test: bool) -> Self {
         let mut rules = Self { directory: command.directory.clone(), ..self.clone() };
         let mut inquiry = self.privacy.inquiry();
         rules.owners = command.owners(&mut inquiry);
-        let (mut mentions, mut next) = (BTreeSet::new(), 0);
-        for word in &command.words {
-            let path = command.directory.join(word);
-            let (bytes, text) = (word.as_bytes(), word.to_string_lossy());
-            // There may be thousands of items, and words have them in their order.
-            let mut items = (next..command.listed.len()).chain(0..next);
-            match items.find(|at| text.contains(&*command.listed[*at].to_string_lossy())) {
-                Some(at) => next = at,
-                None => rules.named.extend(path.canonicalize().ok().filter(|path| path.is_file())),
-            }
-            let quoted = bytes.split(|byte| b"'\"".contains(byte)).skip(1).step_by(2);
-            let parts = bytes.split(|byte| SEPARATORS.contains(byte)).chain(quoted).chain([bytes]);
-            mentions.extend(parts.filter(|part| !part.is_empty()));
-        }
+        let typed = command.typed_paths().filter_map(|path| path.canonicalize().ok());
+        rules.named.extend(typed.filter(|path| path.is_file()));
         // The driver of a test runner is a word with thousands of parts, and a test creates none of them.
-        let paths =
-            mentions.into_iter().map(|part| command.directory.join(OsStr::from_bytes(part)));
+        let paths = command.mentioned_paths();
         for path in paths.filter(|path| !is_test || path.exists()) {
             rules.add_mention(&path);
             if path.exists() {
-                rules.owners.add(&inquiry.of_path(&path));
+                rules.owners.add(&inquiry.of_path(&path).projects());
             }
         }
         Self { inquiry: Arc::new(inquiry.into()), ..rules }
@@ -168,18 +169,28 @@ impl Sharing {
 
     /// Checks the same for a path. To name a file lifts no restriction of its project.
     pub(crate) fn check_owners(&self, path: &Path) -> Result<(), OnlyHere> {
+        self.check(|inquiry| inquiry.of_path(path).projects())
+    }
+
+    /// Checks that a file is not ignored, and was not made from a private file.
+    pub(super) fn check_origin(&self, path: &Path) -> Result<(), OnlyHere> {
         self.check(|inquiry| inquiry.of_path(path))
     }
 
     /// Checks the same for everything at or below a path.
     pub(crate) fn check_owners_below(&self, path: &Path) -> Result<(), OnlyHere> {
-        self.check(|inquiry| inquiry.of_all_at(path))
+        self.check(|inquiry| inquiry.projects_at(path))
     }
 
     fn check(&self, find: impl FnOnce(&mut Inquiry) -> Owners) -> Result<(), OnlyHere> {
         let mut inquiry = self.inquiry.lock();
         let owners = find(&mut inquiry);
-        inquiry.check(&owners, false).map_err(OnlyHere::of_error)
+        let checked = if self.is_for_results {
+            inquiry.check_result(&owners)
+        } else {
+            inquiry.check(&owners, false)
+        };
+        checked.map_err(OnlyHere::of_error)
     }
 
     /// Returns true unless an object was made from something that stays here.
@@ -310,7 +321,7 @@ impl Sharing {
         let is_named = place == self.directory || self.named.iter().any(|it| it == place);
         let is_released = self.shared.iter().any(is_open) || roots.any(is_open_itself);
         if is_named || is_released && !has_credentials(place) {
-            return Ok(());
+            return self.check_origin(place);
         }
         Err(OnlyHere::PrivateFile(place.into()))
     }
@@ -322,7 +333,7 @@ impl Sharing {
         if self.has_private_way(place, root) || has_credentials(place) {
             Err(refusal)
         } else {
-            self.check_owners(place)
+            self.check_origin(place)
         }
     }
 

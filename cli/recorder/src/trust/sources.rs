@@ -1,17 +1,18 @@
 //! Applies the rules of privacy to the inputs of actions, which are copies.
 //!
 //! An input has the rules of its original, if that is a file of the user with the same content. Otherwise the client has
-//! made it, from any of its [`ClientPlaces`]. It is searched for [`Traces`] of their private files.
+//! made it, from any of its [`ClientPlaces`]. It is searched for [`Traces`] of their private files. A local action
+//! can encode these, so a file that Bazel has written by itself is private if its rules can reach one.
 
 use std::path::{Path, PathBuf};
 
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_store::Store;
+use mesh_store::privacy::has_secret_name;
 
 use super::chosen_names::NameSearch;
-use super::client::{Client, EXTERNAL};
+use super::client::{Client, EXTERNAL, OUTPUTS};
 use super::places::ClientPlaces;
-use super::private_files::has_secret_name;
 use super::sharing::Sharing;
 use super::traces::Traces;
 use crate::model::only_here::OnlyHere;
@@ -75,6 +76,14 @@ impl Sources {
             "is from a repository that mesh cannot find".to_owned()
         } else if let Some(private) = self.traces.in_object(content)? {
             format!("has text of the private file {}", private.display())
+        } else if let Some(private) = &self.places.within_reach
+            && path.starts_with(OUTPUTS)
+            && has_original
+            && content.length > 0
+            && !self.store.privacy().is_product(content)
+        {
+            let cause = sharing.check_origin(private).err().map_or_default(|it| format!("; {it}"));
+            format!("was made by Bazel itself, perhaps from {}{cause}", private.display())
         } else {
             return Ok(());
         };

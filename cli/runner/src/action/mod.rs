@@ -50,6 +50,11 @@ struct Runner {
 }
 
 impl Runner {
+    /// Tells the outputs of an action from those that a client makes by itself.
+    fn note_products(&self, end: &ActionEnd) {
+        end.objects().for_each(|it| self.store.privacy().note_product(it, &self.options.directory));
+    }
+
     /// Lists an action among those that run here, until the result is dropped.
     fn show_here(&self, label: &str) -> Arc<str> {
         let (label, mut here) = (Arc::from(label), self.here.lock());
@@ -201,6 +206,7 @@ impl Submitted {
             },
         };
         self.mark(&run.end, run.uncacheable.is_some());
+        self.runner.note_products(&run.end);
         run.end.names.clone_from(&self.action.outputs);
         if let Err(reason) = self.cache.add(&self.action, &run.end) {
             run.uncacheable = Some(reason.to_string());

@@ -84,6 +84,7 @@ impl Actions {
         let (stretch, images) = (self.stretch().await, Arc::clone(&self.images));
         let found = spawn_blocking(move || stretch.cache.find(action, &*images, asks_others));
         let (end, member) = found.await.ok()??;
+        self.runner.note_products(&end);
         let run = ActionRun { is_reused: true, ..ActionRun::of(end, member) };
         self.runner.options.events.emit(&Event::CommandEnded(run.event(label)));
         Some(run)

@@ -61,7 +61,7 @@ impl Server {
         if options.policy.reach != Reach::Here {
             // A client makes some files itself, so that nobody knows which inputs come from an inner project.
             let mut inquiry = store.privacy().inquiry();
-            let owners = inquiry.of_all_at(&workspace);
+            let owners = inquiry.projects_at(&workspace);
             if let Err(refusal) = inquiry.check(&owners, false) {
                 pool::note_all([escaped(&format!("all actions run here, because {refusal}"))]);
                 options.policy.reach = Reach::Here;

@@ -125,8 +125,7 @@ fn command_targets(
 ) -> Result<Targets, CliError> {
     let (planned, _) = run::plan(&args.declared, &args.command, store)?;
     let thunk = run::put(store, &planned, |note| stderr::write_line(format_args!("mesh: {note}")))?;
-    if let Some(reason) = withheld::of_sandbox(store, &args.declared, (thunk, &planned), settings)?
-    {
+    if let Some(reason) = withheld::of_sandbox(store, (thunk, &planned), settings)? {
         return Err(refused(reason));
     }
     run::hints(&planned, false);

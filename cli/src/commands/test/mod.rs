@@ -45,7 +45,7 @@ fn run_suites(
 ) -> Result<u8, CliError> {
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
     // Lists of tests become words of commands.
-    args.paths.iter().for_each(|path| mesh_store::privacy::absorb(path));
+    args.paths.iter().for_each(|path| super::input::absorb(path));
     let (places, account) =
         super::pool::options(&directory, &args.pool, Unit::Tests, (&directory, &args.paths))?;
     account.list_in(places.home.clone());

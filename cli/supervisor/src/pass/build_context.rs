@@ -126,8 +126,11 @@ impl BuildContext {
             observer: options.offers.clone().map(|Offers(observer)| observer),
             ..SessionOptions::new(home.to_owned(), Arc::clone(&options.rule), events.clone())
         };
+        store.privacy().begin_build();
+        let mut inquiry = store.privacy().inquiry();
+        let common = inquiry.of_process();
         Ok(Self {
-            flows: Flows::new(store.privacy(), store.privacy().inquiry().of_process()).into(),
+            flows: Flows::new(store.privacy(), inquiry, common).into(),
             has_mounted: false.into(),
             recorder: mesh_runner::recorder(&store, home, &options.rule),
             store,
