@@ -441,8 +441,8 @@ pub(crate) enum Command {
     Withdraw(WithdrawArgs),
     /// Drop the cached result of a step, so that it runs again; or hide an absent member
     ///
-    /// For a file, mesh forgets the step that has made it, and everything that was made from its result. The file
-    /// stays, but gets an old modification time, so that make and ninja make it again.
+    /// For a file, mesh forgets the step that has made it, and everything that was made from its result. All members
+    /// erase their copies of it. The file stays, but gets an old modification time, so that make and ninja make it again.
     ///
     /// A forgotten member stays a member, and is listed again when it comes back; `mesh revoke` excludes one.
     /// After 30 days without contact with any node, a member leaves the list automatically.

@@ -48,6 +48,8 @@ pub(crate) fn failure(error: &(dyn Error + 'static)) -> Failure {
         FailureClass::Program
     } else if matches!(error.downcast_ref(), Some(EngineError::NeedsSandbox(_))) {
         FailureClass::NeedsSandbox
+    } else if matches!(error.downcast_ref(), Some(EngineError::Limit(_))) {
+        FailureClass::Limit
     } else if causes.any(|cause| cause.downcast_ref().is_some_and(is_disk_full)) {
         FailureClass::DiskFull
     } else {

@@ -116,10 +116,15 @@ impl Executions {
     async fn run(
         &self,
         action: Action,
+        may_reuse: bool,
         description: &Arc<Description>,
     ) -> Result<api::ExecuteResponse, Status> {
         let name = action.digest;
-        match self.0.actions.run(action).await {
+        let end = match action.is_cached && !may_reuse {
+            true => self.0.actions.rerun(action).await,
+            false => self.0.actions.run(action).await,
+        };
+        match end {
             Ok(run) => self.describe(run).await,
             Err(error) => {
                 // An input may have been damaged since it was translated. The client can provide it again.
@@ -224,7 +229,7 @@ impl Execution for Executions {
             {
                 return this.describe(run).await;
             }
-            this.run(action, &description).await
+            this.run(action, may_reuse, &description).await
         }));
         Ok(states(receiver))
     }

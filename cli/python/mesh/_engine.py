@@ -319,6 +319,8 @@ class Engine:
             return group.needy.extend(calls)
         keys = [call.item.key for call in calls]
         of_job, known = notes().take_results(of_jobs(function), keys), notes().results(function.key, keys)
+        if os.environ.get("MESH_RECACHE"):
+            _program.forget([known.pop(key)[0] for key in keys if key in known])
         are_of_job = [of_job.pop(key, None) for key in keys]
         places = [it or (known.get(key) if call.memo else None) for call, key, it in zip(calls, keys, are_of_job)]
         contents = _program.read([place[0] for place in places if place])

@@ -136,6 +136,13 @@ def put_content(content: bytes) -> str:
         return put([file.name])[0]
 
 
+def forget(names: Sequence[str]) -> None:
+    """Withdraws the results that have these outputs from all members."""
+    rest = list(dict.fromkeys(names))
+    for start in range(0, len(rest), NAMES_MAX):
+        output_of(["forget", *rest[start : start + NAMES_MAX]])
+
+
 def read(names: Sequence[str]) -> Dict[str, bytes]:
     """Returns the content of stored files. Leaves out those that the store no longer has."""
     contents: Dict[str, bytes] = {}

@@ -38,6 +38,19 @@ def identity(item):
     return item, (os.stat("/proc/self").st_mtime_ns, os.getpid())
 
 
+def test_recache_replaces_the_results_of_calls(monkeypatch):
+    def results():
+        return list(mesh.map(identity, ["one", "two"], cache="always"))
+
+    first = results()
+    assert results() == first
+    with monkeypatch.context() as patch:
+        patch.setenv("MESH_RECACHE", "1")
+        second = results()
+    assert not set(first) & set(second)
+    assert results() == second
+
+
 def test_results_have_the_order_of_the_items_and_are_remembered():
     first = list(mesh.map(identity, range(100)))
     assert [item for item, _ in first] == list(range(100))

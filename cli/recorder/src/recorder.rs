@@ -1,5 +1,6 @@
 //! Runs a command and remembers its result, or repeats an earlier one.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{self, Seek, Write};
 use std::os::fd::BorrowedFd;
@@ -73,6 +74,8 @@ pub struct Recorder {
     is_stopped: Arc<watch::Sender<bool>>,
     host: Option<Arc<dyn Host>>,
     team: Option<Arc<Team>>,
+    /// The results that commands have had until their user made them run again, by their keys.
+    replaced: Arc<Mutex<BTreeMap<Digest, Manifest>>>,
 }
 
 /// A command with the keys of its results.
@@ -107,6 +110,7 @@ impl Recorder {
             is_stopped: Arc::default(),
             host: None,
             team: None,
+            replaced: Arc::default(),
         }
     }
 
@@ -275,6 +279,9 @@ impl Recorder {
                 }
             }
         }
+        if !was_signalled {
+            self.replace(&lookup, None)?;
+        }
         end.output = (is_many && self.host.is_none())
             .then(|| output.map(|stream| stream.unwrap_or_default().0));
         Ok(end.with_texts())
@@ -309,9 +316,10 @@ impl Recorder {
         lookup: &Lookup<'_>,
         options: RecordOptions,
     ) -> Result<Option<RecordedEnd>, BuildError> {
-        if options.is_new || options.is_test() || options.has_network {
+        if options.is_test() || options.has_network {
             return Ok(None);
         }
+        self.follow_withdrawal(lookup)?;
         let found = self.manifests.find(&self.store, lookup.keys.whole).or_else(|| {
             let (store, environment) = (&self.store, &lookup.command.environment);
             let mut manifest =
@@ -334,6 +342,10 @@ impl Recorder {
         };
         let found = found.map(|manifest| (manifest, Source::Memo)).or_else(of_team);
         let Some((manifest, source)) = found else { return Ok(None) };
+        if options.is_new {
+            self.replaced.lock().insert(lookup.keys.whole, manifest);
+            return Ok(None);
+        }
         // From now on, a signal does not end this process in the middle of a file.
         let _signals = Signals::listen()?;
         self.pass_owners(lookup.command, &manifest);
@@ -358,6 +370,23 @@ impl Recorder {
             footprint,
             ..RecordedEnd::default()
         }))
+    }
+
+    /// Removes the results of a command that a member has withdrawn.
+    fn follow_withdrawal(&self, lookup: &Lookup<'_>) -> Result<(), BuildError> {
+        let at_s = lookup.shared().map_or(Ok(None), SharedCommand::withdrawn_at)?;
+        self.manifests.follow_withdrawal(&self.store, lookup.keys.whole, at_s)
+    }
+
+    /// Withdraws the results of a command that its user has made run again, unless the new one agrees.
+    fn replace(&self, lookup: &Lookup<'_>, new: Option<&Manifest>) -> Result<(), BuildError> {
+        let old = self.replaced.lock().remove(&lookup.keys.whole);
+        if old.is_some_and(|old| new.is_none_or(|it| !it.agrees_with(&old))) {
+            self.manifests.forget(&self.store, lookup.keys.whole)?;
+            lookup.shared().map_or(Ok(()), SharedCommand::withdraw)?;
+            self.follow_withdrawal(lookup)?;
+        }
+        Ok(())
     }
 
     /// Stores the result of a command, or returns the reason why that is impossible. A nondeterministic result is only
@@ -406,6 +435,7 @@ impl Recorder {
         nondeterminism: Option<Nondeterminism>,
         end: &mut RecordedEnd,
     ) -> Result<(), BuildError> {
+        self.replace(lookup, Some(manifest))?;
         let mut is_shared = manifest.code == 0;
         let environment = &lookup.command.environment;
         Manifests::note_environment(&self.store, manifest, environment, lookup.keys.bare)?;
@@ -501,6 +531,22 @@ impl Recorder {
             .map(drop)
     }
 
+    /// Returns the paths that a submitted command replaces unread or was expected to, each with its content if that is known.
+    pub fn files_in(
+        &self,
+        report: Option<&OutputObject>,
+        written: &[std::ffi::OsString],
+    ) -> BTreeMap<PathBuf, Option<Digest>> {
+        let report = report.and_then(|it| Report::read(&self.store, it).ok()).unwrap_or_default();
+        let made = report.changes.iter().map(|(path, change)| (path, change.content()));
+        let all = written.iter().map(|path| (path, None)).chain(made);
+        let seen = &report.observed.seen;
+        let all =
+            all.filter(|(path, _)| seen.get(*path).is_none_or(|it| it.use_made() != Use::Read));
+        let all = all.map(|(path, content)| (PathBuf::from(path), content));
+        all.filter(|(path, _)| !crate::model::system::is_python_cache(path)).collect()
+    }
+
     /// Returns true if a result comes from the memo, and depends on files that its thunk does not name.
     pub fn has_other_answers(&self, command: &RemoteCommand, result: &RemoteResult) -> bool {
         command.queries == 0
@@ -558,6 +604,7 @@ impl Recorder {
         if let Some(section) = report.sections.into_iter().next() {
             let lookup = self.lookup(source, command.keys, *options);
             self.keep(&lookup, &mut manifest, section.nondeterminism, &mut end)?;
+            Manifests::add_thunk(&self.store, command.keys.whole, command.name)?;
         }
         Ok(Ok(end.with_texts()))
     }

@@ -15,6 +15,7 @@ mod elsewhere;
 mod experience;
 mod item;
 mod released;
+mod replacing;
 mod reporter;
 mod runner;
 mod session;

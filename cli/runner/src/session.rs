@@ -18,6 +18,7 @@ use mesh_sandbox::BestEngine;
 use mesh_store::Store;
 
 use crate::elsewhere::Elsewhere;
+use crate::replacing;
 use crate::reporter::Reporter;
 
 /// Interval at which the backlog is reported, and at which a session looks whether workers have joined.
@@ -118,6 +119,9 @@ impl Session {
         if let Some(ThunkOptions { engine, policy, slots, offload }) = options.thunks {
             store.accept_unconfirmed(options.audience.accepts_unconfirmed());
             parts = DriverParts { policy, slots, is_private: offload.is_none(), ..parts };
+            if !parts.is_private {
+                parts.events = parts.events.and(replacing::follower(store.clone(), options.home));
+            }
             parts.own_part = offload.unwrap_or(Offload::Rest).into();
             if engine.working().is_none() {
                 // The node has tried other members already.

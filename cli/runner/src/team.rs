@@ -3,13 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mesh_node::control::{Reply, Request, ask};
+use mesh_node::control::{Reply, Request, ask, withdraw};
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
+use mesh_protocol::wire::copies::RunMark;
 use mesh_recorder::Recorder;
 use mesh_recorder::team::{Exchange, Published};
-use mesh_store::Store;
+use mesh_store::{Store, StoreError};
 
 /// Returns a recorder that shares results with the team, if the rule allows it.
 pub fn recorder(store: &Store, home: &Path, rule: &Arc<Rule>) -> Recorder {
@@ -37,6 +38,10 @@ impl Exchange for ThroughNode {
             let request = Request::FetchFrom(result.peer, some.to_vec());
             matches!(ask(&self.0, &request), Ok(Some(Reply::Done)))
         })
+    }
+
+    fn withdraw(&self, store: &Store, marks: &[RunMark]) -> Result<(), StoreError> {
+        withdraw(&self.0, store, marks).map(drop)
     }
 
     fn announce(&self, name: ThunkName, is_urgent: bool) {

@@ -80,7 +80,7 @@ pub(crate) struct RunArgs {
     /// Pass on only PATH and the variables that --env names, so that others do not matter for the result
     #[arg(long)]
     pub(crate) env_only: bool,
-    /// Run the command on this machine, even if its result is cached
+    /// Run the command even if its result is cached, and replace that result
     #[arg(long = "no-cache", default_value_if("_no_memo", "true", "true"))]
     pub(crate) no_memo: bool,
     /// The same as --no-cache

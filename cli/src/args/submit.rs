@@ -35,7 +35,7 @@ pub(crate) struct ResultArgs {
     /// Do not remove the job, so that you can get its result again until it expires
     #[arg(long)]
     pub(crate) keep: bool,
-    /// Write the outputs of a command even over files that have changed since the submission
+    /// Write the outputs even over files that have changed since the submission
     #[arg(long)]
     pub(crate) overwrite: bool,
     /// For a job of thunks: print the names of their values as a JSON array, with null for those that failed

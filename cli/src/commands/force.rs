@@ -3,25 +3,29 @@
 mod json_lines;
 mod names;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use mesh_events::Event;
 use mesh_node::driver::RunFailures;
 use mesh_protocol::disclosure::Audience;
 use mesh_protocol::graph::FailureCause;
-use mesh_protocol::name::ThunkName;
+use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::sched::force::{ForceError, ThunkEvent};
+use mesh_protocol::thunk::OutputObject;
 use mesh_runner::Session;
 use mesh_sandbox::{Exit, Outcome};
 use mesh_store::Store;
 pub(super) use names::{ForceTarget, fill_placeholder};
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
 use super::reliance::Reliance;
 use super::run_result::RunResult;
 use super::{output_streams, runtime, session};
 use crate::args::ForceArgs;
-use crate::config::{BuildSettings, Config, home};
+use crate::config::{BuildSettings, Config, home, must_rerun};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::BuildConsole;
@@ -41,6 +45,8 @@ struct ForceContext {
     node: Option<PathBuf>,
     audience: Audience,
     reliance: Reliance,
+    /// The thunks whose earlier results were revoked, if all have to run again.
+    revoked: Option<Arc<Mutex<BTreeSet<ThunkName>>>>,
 }
 
 pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
@@ -94,6 +100,7 @@ async fn start(
         node,
         audience,
         reliance,
+        revoked: must_rerun().then(Arc::default),
     })
 }
 
@@ -129,6 +136,19 @@ fn show(store: &Store, console: &BuildConsole, outcome: &Outcome) {
 }
 
 impl ForceContext {
+    /// Forces an output.
+    async fn submit(&self, output: OutputRef) -> Result<OutputObject, ForceError> {
+        if let Some(revoked) = &self.revoked {
+            let mut revoked = revoked.lock();
+            if revoked.insert(output.thunk)
+                && let Err(error) = self.store.set_aside(output.thunk)
+            {
+                self.console.note(format_args!("cannot revoke the earlier result: {error}"));
+            }
+        }
+        self.session.submit(output).await
+    }
+
     /// Returns the number of thunks that can run at the same time, here and on all workers. Blocks.
     fn width(&self) -> u32 {
         let remote = |home| mesh_runner::workers::slots(home, &self.audience);

@@ -5,12 +5,13 @@ use std::fs::{File, FileTimes};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use mesh_node::control::{Reply, Request, ask};
-use mesh_node::records::{forget_runs, forget_with_users};
-use mesh_protocol::limits;
-use mesh_protocol::name::{ObjectName, ThunkName};
+use mesh_node::control::{self, Request};
+use mesh_node::records::forget_with_users;
+use mesh_protocol::name::{Digest, ObjectName, ThunkName};
+use mesh_protocol::records::is_name_of_results;
 use mesh_protocol::wire::copies::RunMark;
-use mesh_recorder::Recorder;
+use mesh_recorder::team::ActionCache;
+use mesh_recorder::{Maker, Recorder};
 use mesh_runner::test;
 use mesh_store::{Store, Topic};
 
@@ -24,91 +25,157 @@ use crate::history::History;
 use crate::ui::stderr;
 
 pub(crate) fn run(args: &ForgetArgs) -> Result<(), CliError> {
-    args.names.iter().try_for_each(|name| forget(name))
+    let (mut contents, mut others) = (BTreeSet::new(), Vec::new());
+    for name in &args.names {
+        match name.parse() {
+            Ok(ObjectName::Value(value)) => _ = contents.insert(value.digest()),
+            _ => others.push(name),
+        }
+    }
+    if !contents.is_empty() {
+        home::with_store(|store| {
+            let (names, meant) = (makers_of(store, &contents)?, counted(contents.len(), "object"));
+            forget_results(store, Made { names, contents, command: None }, &meant)
+        })?;
+    }
+    others.into_iter().try_for_each(|name| forget(name))
 }
 
 fn forget(meant: &str) -> Result<(), CliError> {
     if let Ok(ObjectName::Thunk(thunk, _)) = meant.parse() {
-        return home::with_store(|store| forget_steps(store, thunk, None, meant));
+        let made = Made { names: vec![thunk], ..Made::default() };
+        return home::with_store(|store| forget_results(store, made, meant));
     }
     let Ok(file) = explain::absolute(Path::new(meant)) else { return forget_member(meant) };
-    let history = History::of(&file)?.unwrap_or_default();
-    let step = history.outputs.get(&file).map(|origin| origin.thunk);
-    let is_of_build = step.is_some() || history.watched.iter().any(|it| it.outputs.contains(&file));
-    let has_forgotten = home::with_store(|store| {
-        let recorder = Recorder::new(store.clone(), &home::directory()?);
-        let (maker, real) = (recorder.maker_of(&file), Path::new(meant).canonicalize());
-        let is_made = step.is_some() || maker.is_some();
-        if !meant.contains('/') && members::find(meant).is_ok() {
-            // A directory whose files tests have read must not hide a member.
-            if !is_made {
-                return Ok(false);
-            }
-            let text = format!("{meant} is the name of a file and of a member");
-            return Err(CliError::new(exit::USAGE, text)
-                .hint(format!("write ./{meant} for the file, or the id of the member")));
-        }
-        step.iter().try_for_each(|thunk| forget_steps(store, *thunk, file.to_str(), meant))?;
-        if let Some(maker) = maker {
-            let count = counted(recorder.forget(&maker)?, "result");
-            stderr::write_line(format_args!(
-                "mesh: forgot {meant} ({count}); its command runs again"
-            ));
-        }
-        if is_made && is_of_build {
-            make_old(&file).map_err(CliError::io(&file))?;
-        }
-        let tests = real.map_or(Ok(0), |path| test::forget(store, &path))?;
-        if tests > 0 {
-            let tests = counted(tests, "test");
-            stderr::write_line(format_args!(
-                "mesh: forgot the verdicts of {tests} that read {meant}"
-            ));
-        }
-        Ok(is_made || tests > 0)
-    })?;
+    let has_forgotten = home::with_store(|store| forget_file(store, &file, meant))?;
     if has_forgotten { Ok(()) } else { forget_member(meant) }
 }
 
-/// Revokes the results of a thunk, and of all thunks that make the same file or were made from one of these.
-fn forget_steps(
-    store: &Store,
-    thunk: ThunkName,
-    file: Option<&str>,
-    meant: &str,
-) -> Result<(), CliError> {
-    let mut queue = vec![thunk];
-    if let Some(file) = file {
-        queue.extend(Topic::Output(file).thunks_in(store)?);
+/// The results that have made a file.
+#[derive(Default)]
+struct Made {
+    /// Thunks, and the names of the results of actions.
+    names: Vec<ThunkName>,
+    command: Option<Maker>,
+    contents: BTreeSet<Digest>,
+}
+
+/// Forgets what has made a file, and the tests that have read it. Returns false if there is nothing.
+fn forget_file(store: &Store, file: &Path, meant: &str) -> Result<bool, CliError> {
+    let history = History::of(file)?.unwrap_or_default();
+    let step = history.outputs.get(file).map(|origin| origin.thunk);
+    let is_of_build =
+        step.is_some() || history.watched.iter().any(|it| it.outputs.iter().any(|it| it == file));
+    let command = Recorder::new(store.clone(), &home::directory()?).maker_of(file);
+    let mut names = Vec::from_iter(step);
+    if let Some(path) = file.to_str() {
+        names.extend(Topic::Output(path).thunks_in(store)?);
     }
-    let made = queue.iter().filter_map(|thunk| RunMark::of(&store.find_recorded(*thunk).ok()??));
-    let runs = BTreeSet::from_iter(made);
-    // A second key would lead to the same run under the name of its relocated variant.
-    forget_runs(store, &runs)?;
-    let runs = runs.into_iter().take(limits::WITHDRAWN_KEPT).collect();
-    let forgotten = forget_with_users(store, queue)?;
-    withdraw(runs)?;
+    let content = file.is_file().then(|| store.hash_file(file).ok()).flatten();
+    let content = content.map(|it| it.name.digest()).filter(|it| it.length > 0);
+    if let Some(content) =
+        content.filter(|it| names.is_empty() && command.is_none() && store.contains(*it))
+    {
+        names = makers_of(store, &[content].into())?;
+        names.extend(makers_of_directories(store, file, content)?);
+    }
+    let is_made = !names.is_empty() || command.is_some();
+    if !meant.contains('/') && members::find(meant).is_ok() {
+        // A directory whose files tests have read must not hide a member.
+        if !is_made {
+            return Ok(false);
+        }
+        let text = format!("{meant} is the name of a file and of a member");
+        return Err(CliError::new(exit::USAGE, text)
+            .hint(format!("write ./{meant} for the file, or the id of the member")));
+    }
+    if is_made {
+        forget_results(
+            store,
+            Made { names, command, contents: content.into_iter().collect() },
+            meant,
+        )?;
+        if is_of_build {
+            make_old(file).map_err(CliError::io(file))?;
+        }
+    }
+    let real = Path::new(meant).canonicalize();
+    let tests = real.map_or(Ok(0), |path| test::forget(store, &path))?;
+    if tests > 0 {
+        let tests = counted(tests, "test");
+        stderr::write_line(format_args!("mesh: forgot the verdicts of {tests} that read {meant}"));
+    }
+    Ok(is_made || tests > 0)
+}
+
+/// Returns the thunks and actions that have one of these objects among their outputs, at any path. Reads the whole memo.
+fn makers_of(store: &Store, objects: &BTreeSet<Digest>) -> Result<Vec<ThunkName>, CliError> {
+    let mut names = Vec::new();
+    store.for_each_reduction(&mut |it| {
+        let is_output = it.outputs.values().any(|it| objects.contains(&it.object().digest()));
+        names.extend((is_output || ActionCache::has_made(store, &it, objects)).then_some(it.thunk));
+    })?;
+    Ok(names)
+}
+
+/// Returns the thunks that have made a directory around a file, with its content.
+fn makers_of_directories(
+    store: &Store,
+    file: &Path,
+    content: Digest,
+) -> Result<Vec<ThunkName>, CliError> {
+    let mut names = Vec::new();
+    for directory in file.ancestors().skip(1).filter_map(Path::to_str) {
+        for thunk in Topic::Output(directory).thunks_in(store)? {
+            let outputs =
+                store.find_recorded(thunk)?.into_iter().flat_map(|it| it.outputs.into_values());
+            let all = store.reachable_objects(outputs.map(|it| it.object().digest()).collect())?;
+            names.extend(all.contains(&content).then_some(thunk));
+        }
+    }
+    Ok(names)
+}
+
+/// Withdraws results from all members, and revokes those of this machine that were made from them.
+fn forget_results(store: &Store, made: Made, meant: &str) -> Result<(), CliError> {
+    let Made { names, command, contents } = made;
+    let (mut marks, mut aliases) = (BTreeSet::new(), BTreeSet::new());
+    for name in command.iter().flat_map(|it| it.names(store)).chain(names.iter().copied()) {
+        if is_name_of_results(name) {
+            marks.insert(RunMark::named(name.digest()));
+        } else if let Some(run) = store.find_recorded(name)?.as_ref().and_then(RunMark::of) {
+            marks.insert(run);
+            // A second key would lead to the same run under the name of its relocated variant.
+            aliases.append(&mut Topic::Run(run).thunks_in(store)?);
+        }
+    }
+    // Its hash would let others guess a private file.
+    let contents = contents.into_iter().filter(|it| store.privacy().may_announce(*it));
+    withdraw(store, &Vec::from_iter(marks.into_iter().chain(contents.map(RunMark::named))))?;
+    aliases.into_iter().try_for_each(|thunk| store.forget(thunk))?;
+    let mut count = forget_with_users(store, names)?;
+    if let Some(command) = command {
+        count += Recorder::new(store.clone(), &home::directory()?).forget(&command)?;
+    }
+    let count = counted(count, "result");
     stderr::write_line(format_args!(
-        "mesh: forgot {meant} ({}); the next build makes it again",
-        counted(forgotten, "result")
+        "mesh: forgot {meant} ({count}); the next build or call makes it again"
     ));
     Ok(())
 }
 
-/// Removes the results of these runs from the other members too, or says that they keep them.
-fn withdraw(runs: Vec<RunMark>) -> Result<(), CliError> {
-    let home = home::directory()?;
+/// Withdraws what has these marks from all members, or says that they keep it.
+fn withdraw(store: &Store, marks: &[RunMark]) -> Result<(), CliError> {
     let has_team = || {
         std::env::var_os(TICKET_VARIABLE).is_some_and(|it| !it.is_empty())
             || status::saved_membership().is_some_and(|it| it.members().next().is_some())
     };
-    let reason = match (!runs.is_empty()).then(|| ask(&home, &Request::WithdrawResults(runs))) {
-        Some(Ok(Some(Reply::Failed(reason)))) => reason,
-        None | Some(Ok(Some(Reply::Done))) => return Ok(()),
-        Some(_) if has_team() => "no node of this version runs here".to_owned(),
-        Some(_) => return Ok(()),
-    };
-    stderr::write_line(format_args!("mesh: warning: other members keep the result: {reason}"));
+    if !marks.is_empty()
+        && let Some(reason) = control::withdraw(&home::directory()?, store, marks)?
+        && has_team()
+    {
+        stderr::write_line(format_args!("mesh: warning: other members keep the result: {reason}"));
+    }
     Ok(())
 }
 
@@ -128,7 +195,7 @@ fn forget_member(meant: &str) -> Result<(), CliError> {
         exit::NOT_FOUND | exit::UNAVAILABLE => {
             let text = format!("{meant} is neither a file that a build has made nor a member");
             CliError::new(error.code(), text).hint(
-                "`mesh peers` lists the members; mesh knows the files of build steps and cached commands, and the inputs of tests",
+                "`mesh peers` lists the members; mesh knows the files of build steps, cached commands and actions, and the inputs of tests",
             )
         }
         _ => error,

@@ -8,6 +8,7 @@ use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::name::ValueName;
 use mesh_protocol::path::AbsPath;
@@ -29,6 +30,51 @@ pub(crate) struct OutputWriter<'a> {
 impl<'a> OutputWriter<'a> {
     pub(crate) fn new(store: &'a Store, thunk: &'a Thunk, umask: u32) -> Self {
         Self { store, spec: thunk.spec(), umask }
+    }
+
+    /// Fails if writing an output would replace something that has changed since a time.
+    pub(crate) fn check_unchanged(
+        &self,
+        object: &OutputObject,
+        path: &Path,
+        since: SystemTime,
+    ) -> Result<(), CliError> {
+        let entry = match *object {
+            OutputObject::File { name, executable } => TreeEntry::File { name, executable },
+            _ => TreeEntry::Directory(object.object()),
+        };
+        self.check_entry(&entry, path, since)
+    }
+
+    fn check_entry(
+        &self,
+        entry: &TreeEntry,
+        path: &Path,
+        since: SystemTime,
+    ) -> Result<(), CliError> {
+        let is_in_place = match entry {
+            TreeEntry::Directory(name) if path.is_dir() => {
+                let tree = self.store.read_tree(*name)?;
+                return tree
+                    .entries()
+                    .try_for_each(|(below, it)| self.check_entry(it, &path.join(below), since));
+            }
+            _ if !has_changed(path, since) => return Ok(()),
+            TreeEntry::File { name, .. } => {
+                self.store.name_file(path).is_ok_and(|it| it.name == *name)
+            }
+            TreeEntry::Symlink(target) => {
+                fs::read_link(path).is_ok_and(|it| it == Path::new(target))
+            }
+            TreeEntry::Directory(_) => false,
+        };
+        let around = path.parent().map_or(Ok(None), |it| self.given_tree(it))?;
+        let in_tree = || around?.get(path.file_name()?.to_str()?).cloned();
+        // An input that the command has not changed is not written.
+        match is_in_place || self.given(path).or_else(in_tree).as_ref() == Some(entry) {
+            true => Ok(()),
+            false => Err(changed_meanwhile(path)),
+        }
     }
 
     /// Writes one output to `path`, and creates missing parent directories.
@@ -173,6 +219,20 @@ impl<'a> OutputWriter<'a> {
         }
         Ok(None)
     }
+}
+
+/// Returns true if a file or a link has been written or moved to a path since a time.
+pub(crate) fn has_changed(path: &Path, since: SystemTime) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|found| {
+        let changed = Duration::new(found.ctime().max(0) as u64, found.ctime_nsec() as u32);
+        (found.is_file() || found.is_symlink()) && UNIX_EPOCH + changed > since
+    })
+}
+
+/// Returns the refusal to replace a file.
+pub(crate) fn changed_meanwhile(path: &Path) -> CliError {
+    let text = format!("{} has changed meanwhile, so mesh does not replace it", path.display());
+    CliError::new(exit::FOUND_WRONG, text)
 }
 
 /// Returns the mode of the replaced file, or `None` if its executable bit has to change.

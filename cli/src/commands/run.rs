@@ -6,6 +6,7 @@ use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use mesh_events::Event;
 use mesh_frontend::{
@@ -62,7 +63,7 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
     settings.send.obey();
     let console = session::console(&args.work, &settings, Some(&args.command))?;
     let events = console.events();
-    let planning = events.planning();
+    let (planning, started) = (events.planning(), SystemTime::now());
     let (planned, uncacheable) = plan(&args.declared, &args.command, store)?;
     let thunk = put(store, &planned, |note| console.note(note))?;
     if !settings.local.value
@@ -74,7 +75,7 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
     drop(planning);
     events.emit(&Event::Planned(thunk, planned.description.clone()));
     if args.no_memo {
-        store.forget(thunk)?;
+        store.set_aside(thunk)?;
     }
     let runtime = runtime::start()?;
     let reliance = super::reliance::Reliance::begin(settings.send.audience());
@@ -96,7 +97,7 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
             .for_each(|it| store.own_output(it, &output.path, &owners));
     }
     let written =
-        write_outputs(&OutputWriter::new(store, &planned.thunk, umask), &planned, &result);
+        write_outputs(&OutputWriter::new(store, &planned.thunk, umask), &planned, &result, started);
     let is_cut = [result.run.stdout, result.run.stderr].into_iter().any(is_cut);
     let code = match status(result.run.exit) {
         exit::SUCCESS if is_cut => exit::TOO_LARGE,
@@ -381,18 +382,25 @@ pub(super) fn show(store: &Store, stdout: ValueName, stderr: ValueName) -> Resul
     printed.map(|()| streams.check().is_ok())
 }
 
-/// Writes the outputs to their places, also after a failure, as the command itself would have done.
+/// Writes the outputs to their places, also after a failure, as the command itself would have done. One that
+/// has changed since the start stays.
 fn write_outputs(
     writer: &OutputWriter<'_>,
     planned: &PlannedCommand,
     result: &CommandResult,
+    started: SystemTime,
 ) -> Result<(), CliError> {
+    let mut refusal = Ok(());
     for output in &planned.outputs {
         if let Some(object) = result.outputs.get(&output.tag) {
-            writer.output(object, &output.path)?;
+            let hint = format!("`mesh get {} PATH` writes the output elsewhere", object.object());
+            match writer.check_unchanged(object, &output.path, started) {
+                Ok(()) => writer.output(object, &output.path)?,
+                Err(error) => refusal = refusal.and(Err(error.hint(hint))),
+            }
         }
     }
-    Ok(())
+    refusal
 }
 
 /// Returns the required outputs that the command did not write.

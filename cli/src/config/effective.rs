@@ -173,10 +173,7 @@ impl From<&ForceArgs> for BuildFlags {
 
 impl From<&RunArgs> for BuildFlags {
     fn from(args: &RunArgs) -> Self {
-        let RunArgs { quiet, no_memo, .. } = *args;
-        // Other members would return the result that they remember.
-        let local = if no_memo { Some(true) } else { args.work.local };
-        Self { local, quiet, ..Self::from(&args.work) }
+        Self { quiet: args.quiet, ..Self::from(&args.work) }
     }
 }
 

@@ -80,7 +80,7 @@ fn requests() -> [Request; 19] {
         Request::PauseFor(_) | Request::Rest | Request::Credit => {}
         Request::BuildFor(_) | Request::Watch | Request::WidthFor(_) => {}
         Request::Uploads(_) | Request::BuildSharing(..) | Request::ShareResults(..) => {}
-        Request::WithdrawResults(_) | Request::HandOver(_) => {}
+        Request::WithdrawResults(_) | Request::HandOver(_) | Request::WithdrawOtherResults(_) => {}
     }
     [
         Request::Peers,

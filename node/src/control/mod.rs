@@ -40,6 +40,7 @@ use mesh_protocol::wire::copies::RunMark;
 use mesh_protocol::wire::records::RecordKey;
 use mesh_protocol::wire::submission::SubmissionId;
 use mesh_store::files;
+use mesh_store::{Store, StoreError};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
@@ -174,6 +175,8 @@ pub enum Request {
     /// Hand over the results that only this node has, within this time, because it is about to stop. Returns the
     /// [`CopyCounts`](crate::records::CopyCounts), as [`Reply::Details`].
     HandOver(Span),
+    /// Withdraw the results of a thunk that differ from the one in the memo, or all without one. The reply does not wait.
+    WithdrawOtherResults(ThunkName),
 }
 
 /// Reply of a node.
@@ -299,6 +302,22 @@ fn socket(home: &Path) -> PathBuf {
 /// Sends a request to the node of a home, and returns its reply; `None` if no node is running.
 pub fn ask(home: &Path, request: &Request) -> Result<Option<Reply>, AskError> {
     exchange(home, &frame(REQUEST, request)?, request.patience())
+}
+
+/// Withdraws what has these marks from all members, through the node of a home. Returns the reason if only this machine
+/// knows of that for now.
+pub fn withdraw(
+    home: &Path,
+    store: &Store,
+    marks: &[RunMark],
+) -> Result<Option<String>, StoreError> {
+    let marks = &marks[..marks.len().min(limits::WITHDRAWN_KEPT)];
+    let reason = match ask(home, &Request::WithdrawResults(marks.to_vec())) {
+        Ok(Some(Reply::Done)) => return Ok(None),
+        Ok(Some(Reply::Failed(reason))) => reason,
+        _ => "they learn of it when a node runs here".to_owned(),
+    };
+    store.withdraw(marks).map(|()| Some(reason))
 }
 
 /// Returns the use of the cache by the team; `None` unless a node runs that knows the question.

@@ -554,6 +554,10 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             Ok(()) => Reply::Done,
             Err(error) => Reply::Failed(error.to_string()),
         },
+        Request::WithdrawOtherResults(thunk) => {
+            tokio::spawn(node.records().clone().withdraw_others(thunk));
+            Reply::Done
+        }
         Request::HandOver(time) => details(&node.hand_over(time).await),
         Request::Stored(names) => {
             node.records().publish_put(names).await;

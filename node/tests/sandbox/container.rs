@@ -122,7 +122,11 @@ fn has_landlock_scopes() -> bool {
 
 fn limits_and_outputs() {
     let world = World::with(SandboxOptions { files_bytes: 32 << 20, ..SandboxOptions::default() });
-    assert!(!world.run(world.script("head -c 64M /dev/zero > out", &["head"])).is_success());
+    let script = "exec > out; head -c 64M /dev/zero; while :; do :; done";
+    std::assert_matches!(
+        world.try_run(world.script(script, &["head"])),
+        Err(EngineError::Limit(_))
+    );
     let mut spec = python(&world, "b = []\nwhile True: b.append(bytearray(1 << 20))").unwrap();
     spec.limits.memory_bytes = Some(64 << 20);
     assert_eq!(world.run(spec).exit, Exit::OutOfMemory);

@@ -442,8 +442,8 @@ fn outputs() {
         let outcome = leaves(&world, script, "/out/out");
         assert_eq!((outcome.exit, outcome.outputs.len()), (Exit::Code(0), 0), "{name}");
     }
-    let full = leaves(&world, "head -c 64M /dev/zero > out", "/out/out");
-    assert_eq!(full.exit, Exit::Code(1), "its file exceeds the limit on files");
+    let full = world.try_run(world.script("head -c 64M /dev/zero > out; true", &["head"]));
+    assert!(matches!(full, Err(EngineError::Limit(_))), "{full:?}");
     let holes = leaves(&world, "truncate -s 1M out", "/out/out");
     assert_eq!(world.file(&holes, "out").0, vec![0; 1 << 20], "holes are zeros");
 }

@@ -107,11 +107,9 @@ fn no_other_process() {
     let world = World::new();
     let text = world
         .stdout_of(world.script("ls /proc; kill -0 -1 2> /dev/null && echo others; true", &["ls"]));
-    let mut pids: Vec<_> =
-        text.lines().filter(|line| line.parse::<u32>().is_ok()).map(str::to_owned).collect();
-    pids.sort();
+    let pids = text.lines().filter(|line| line.parse::<u32>().is_ok());
     // The init process, the shell, and `ls`.
-    assert_eq!(pids, ["1", "2", "3"], "{text}");
+    assert_eq!(pids.count(), 3, "{text}");
     assert!(!text.contains("others"), "{text}");
     let outcome = world.run(world.script("cat /proc/1/environ /proc/1/maps", &["cat"]));
     assert_eq!(world.text(outcome.stdout), "");

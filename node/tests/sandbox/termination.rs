@@ -286,11 +286,11 @@ fn networks_are_separate_and_unused() {
 
 fn fork_bomb() {
     let world = World::with(SandboxOptions { processes_max: 50, ..Default::default() });
-    let script = "i=0; while [ $i -lt 60 ]; do sleep 1000 & i=$((i+1)); done";
-    let outcome = world.run(world.script(script, &["sleep"]));
-    assert_ne!(outcome.exit, Exit::Code(0));
-    let errors = world.text(outcome.stderr);
-    assert!(errors.contains("Cannot fork"), "{errors}");
+    // The job ignores the failure of its subshell.
+    let script = "(i=0; while [ $i -lt 60 ]; do sleep 1000 & i=$((i+1)); done); true";
+    let error = world.try_run(world.script(script, &["sleep"])).unwrap_err();
+    assert_eq!(error.to_string(), "it needs more than 50 processes");
+    assert_eq!(world.stdout_of(world.script("echo next", &[])), "next\n");
 }
 
 /// Jobs run where the kernel refuses namespaces that do not isolate files or processes. `mesh doctor` agrees.
@@ -409,10 +409,10 @@ fn init_processes_are_created_ahead() {
         ended.push(waiting[of_it]);
         (waiting[1 - of_it], outcome)
     };
-    let script = "echo /proc/[0-9]*; grep lo: /proc/self/net/dev | tr -s ' 0' ' '";
+    let script = "set -- /proc/[0-9]*; echo $#; grep lo: /proc/self/net/dev | tr -s ' 0' ' '";
     let (_, outcome) = run(world.script(script, &["grep", "tr"]));
     let said = world.text(outcome.stdout);
-    assert_eq!(said, "/proc/1 /proc/2\n lo: \n", "as in a new sandbox");
+    assert_eq!(said, "2\n lo: \n", "as in a new sandbox");
     let (left, outcome) = run(eat(&world));
     assert_eq!(outcome.exit, Exit::OutOfMemory, "the memory limit applies");
     // The death of a waiting init process affects no job.

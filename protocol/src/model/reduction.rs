@@ -83,6 +83,11 @@ impl Reduction {
     /// follows if the result may depend on that of any volunteer.
     pub const UNCONFIRMED: &str = "unconfirmed:";
 
+    /// Returns true if another result has the same outputs and streams.
+    pub fn agrees_with(&self, other: &Self) -> bool {
+        (&self.outputs, self.stdout, self.stderr) == (&other.outputs, other.stdout, other.stderr)
+    }
+
     /// Marks the result as one that depends on the word of these volunteers, or of any if there are none.
     pub fn mark_unconfirmed(&mut self, volunteers: &[PeerId]) {
         let ids = Vec::from_iter(volunteers.iter().map(PeerId::to_string));

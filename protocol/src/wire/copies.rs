@@ -139,11 +139,16 @@ impl Terms {
 }
 
 /// Identifies one run of a thunk. The results under its other names, such as those in each copy of a project, have the
-/// same mark.
+/// same mark. A withdrawal may also have the mark of a [name](Self::named).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct RunMark(pub [u8; 16]);
 
 impl RunMark {
+    /// Returns the mark of an object, or of the results of a command, test or action that members have under a name.
+    pub fn named(name: Digest) -> Self {
+        Self(std::array::from_fn(|at| name.sha256[at]))
+    }
+
     /// Returns the mark of the run that has made a result; `None` if no run has.
     pub fn of(reduction: &Reduction) -> Option<Self> {
         let Usage { wall_time, cpu_time, memory_peak_bytes } = reduction.usage;

@@ -57,6 +57,7 @@ struct Script {
     action: api::Action,
     /// Id of the client's command; empty if it tells none.
     invocation: String,
+    skips_cache: bool,
 }
 
 impl Script {
@@ -179,6 +180,7 @@ impl Client {
     fn begin(&self, script: &Script) -> Result<Streaming<Operation>, Status> {
         let mut request = Request::new(api::ExecuteRequest {
             action_digest: self.put_action(script),
+            skip_cache_lookup: script.skips_cache,
             ..Default::default()
         });
         let told = api::RequestMetadata {

@@ -113,3 +113,21 @@ fn top_names_an_action_that_runs_here_and_then_its_failed_build() {
     wait_until("the end of the build", || shows("failed: 0 cached, 1 here"));
     assert!(!shows("//a:target"));
 }
+
+#[test]
+fn a_forgotten_or_contradicted_result_goes_from_all_members() {
+    let (members, workspace) = (TestMesh::on_loopback(2), workspace());
+    let [own, other] = [0, 1].map(|at| Client::start(members.home(at), workspace.path(), &[]));
+    let script = Script::new("od -N16 -An -tx8 /dev/urandom", files([]), &[]);
+    let (first, _) = own.said(&script);
+    wait_until("the colleague has it", || other.cached(&script).is_some());
+    let (second, _) = own.said(&Script { skips_cache: true, ..script.clone() });
+    assert_ne!(first, second);
+    let of_other = || other.cached(&script).map(|it| other.text(&it.stdout_digest));
+    wait_until("the colleague has the new result", || of_other().as_ref() == Some(&second));
+    let file = workspace.path().join("downloaded");
+    fs::write(&file, second).unwrap();
+    members.home(1).ok(["forget", file.to_str().unwrap()]);
+    assert_eq!(of_other(), None);
+    wait_until("the withdrawal", || own.cached(&script).is_none());
+}

@@ -207,7 +207,7 @@ fn a_step_can_be_predicted_and_forgotten_and_the_memo_emptied() {
     assert_eq!(local["reason"], "option -fdump-tree-all is not modelled");
 
     let forgotten = run(mesh(&project, &home, "forget sub/a.o"));
-    assert!(forgotten.stderr.contains("the next build makes it again"), "{forgotten:?}");
+    assert!(forgotten.stderr.contains("the next build or call makes it again"), "{forgotten:?}");
     let said = run(mesh(&project, &home, make));
     assert!(said.stdout.contains("cc  -c a.c\n") && !said.stdout.contains("b.c"), "{said:?}");
     assert!(!said.stderr.contains(" 0 run,"), "{said:?}");

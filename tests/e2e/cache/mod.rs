@@ -11,6 +11,7 @@ mod presence;
 mod second_key;
 mod seen_paths;
 mod upgrades;
+mod withdrawals;
 
 use std::fs;
 use std::path::PathBuf;

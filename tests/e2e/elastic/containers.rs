@@ -151,14 +151,14 @@ fn a_thunk_gets_no_less_isolation_than_it_demands() {
         NodeProcess::start(&mut script(desk.home(), other.home(), &line))
     };
     let workers = [join(&mut desk, "bare"), join(&mut desk, "container")];
-    let demanding = start(&desk, "--isolation sandbox", "test $$ = 2");
-    let declined = start(&desk, "", "cd /proc; test $$ = 2").wait();
+    let demanding = start(&desk, "--isolation sandbox", "test $PPID = 1");
+    let declined = start(&desk, "", "cd /proc; test $PPID = 1").wait();
     assert!(declined.code == Some(0) && declined.stderr.contains("1 retried"), "{declined:?}");
-    start(&desk, "", "test $$ != 2").wait().ok();
+    start(&desk, "", "test $PPID != 1").wait().ok();
     let sandbox = join(&mut desk, "sandbox");
     demanding.wait().ok();
     for number in 0..3 {
-        start(&desk, "", &format!("cd /proc; test $$ = 2 # {number}")).wait().ok();
+        start(&desk, "", &format!("cd /proc; test $PPID = 1 # {number}")).wait().ok();
     }
     let status = super::json_of(&desk.home().ok(["status", "--json"]));
     let mut peers = status["peers"].as_array().unwrap().iter();

@@ -5,6 +5,7 @@ mod interfaces;
 mod invalidation;
 mod io_uring;
 mod leftovers;
+mod meanwhile;
 mod nondeterminism;
 mod on_demand;
 mod random_commands;

@@ -3,9 +3,11 @@
 use std::fs;
 use std::process::Stdio;
 
-use mesh_tests::{MeshHome, TestMesh, finished, wait_until};
+use mesh_tests::{MeshHome, Project, TestMesh, finished, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+
+use super::submitted::shell;
 
 fn json_of(mesh: &MeshHome, line: &str) -> Value {
     serde_json::from_str(&mesh.ok(line.split(' ').chain(["--json"]))).unwrap()
@@ -52,7 +54,11 @@ fn a_running_step_keeps_its_limits_and_later_ones_get_the_new_ones() {
         let mut command = requester.command_with_parent(run);
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
     };
-    let output = |step: std::process::Child| finished(step.wait_with_output().unwrap()).ok();
+    let has_come_back = |step: std::process::Child| {
+        let end = finished(step.wait_with_output().unwrap());
+        assert_eq!((end.code, &*end.stdout), (Some(0), "fits\n"), "{end:?}");
+        end.stderr.contains("retried")
+    };
     let (early, mut shell) = (start("kill -STOP $$"), None);
     wait_until("the step has stopped itself", || {
         shell = fs::read_dir("/proc").unwrap().flatten().find_map(|entry| {
@@ -64,8 +70,25 @@ fn a_running_step_keeps_its_limits_and_later_ones_get_the_new_ones() {
     });
     worker.ok(["join", "--files", "2M", "--memory", "1G", "--slots", "1"]);
     kill_process(shell.unwrap(), Signal::CONT).unwrap();
-    assert_eq!(output(early), "fits");
-    assert_eq!(output(start(": lowered")), "full");
+    assert!(!has_come_back(early));
+    assert!(has_come_back(start(": lowered")));
     worker.ok(["join", "--forget", "files"]);
-    assert_eq!(output(start(": raised")), "fits");
+    assert!(!has_come_back(start(": raised")));
+}
+
+#[test]
+fn a_pipeline_that_outgrows_its_worker_has_the_plain_result() {
+    let (project, members) = (Project::made([("in", "")]), TestMesh::on_loopback(2));
+    members.home(1).ok(["join", "--files", "1M"]);
+    // sort(1) removes its temporary files after a failure, and wc(1) then exits with 0.
+    let line = "seq 500000 > in; mesh run --remote-only -i in -i /usr/bin/sort -i /usr/bin/wc -- \
+                sh -c 'sort -S 200k -n in | wc -l'";
+    assert_eq!(shell(&project, members.home(0), line).ok(), "500000");
+}
+
+#[test]
+fn commands_on_a_worker_have_different_process_numbers() {
+    let (project, members) = (Project::made([("in", "")]), TestMesh::on_loopback(2));
+    let line = "seq 24 | mesh xargs --remote-only 'echo $$ # {}' | sort -u | wc -l";
+    assert_eq!(shell(&project, members.home(0), line).ok(), "24");
 }

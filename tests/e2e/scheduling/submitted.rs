@@ -227,6 +227,19 @@ fn a_job_has_succeeded_only_if_all_its_commands_have_done_their_work() {
 }
 
 #[test]
+fn the_result_of_items_replaces_no_later_edit() {
+    let (project, members) = (Project::made([("in", "")]), TestMesh::on_loopback(2));
+    let shell = |line: &str| shell(&project, members.home(0), line);
+    project.edit("for n in 1 2 3; do echo $n > $n.txt; done");
+    shell("mesh submit -- mesh xargs sort -o {.}.out {} ::: 1.txt 2.txt 3.txt").ok();
+    assert_eq!(ended_job(members.home(0))["state"], "succeeded");
+    let refused = shell("echo mine > 3.out; mesh result");
+    assert!(refused.code == Some(1) && refused.stderr.contains("3.out has changed"), "{refused:?}");
+    assert_eq!(shell("cat *.out").ok(), "1\nmine");
+    assert_eq!(shell("mesh result --keep --overwrite && mesh result && cat *.out").ok(), "1\n2\n3");
+}
+
+#[test]
 fn equal_items_of_a_job_have_executions_of_their_own() {
     let (project, members) = (Project::made([("in", "")]), TestMesh::on_loopback(2));
     let (mesh, line) =

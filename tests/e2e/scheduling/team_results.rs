@@ -107,9 +107,10 @@ fn explain_forget_and_gc_know_the_results_of_commands() {
 
     own.mesh("forget out").ok();
     assert_eq!([(); 2].map(|()| own.run("sort in > out").0), [false, true]);
-    own.mesh("xargs cp in {} ::: one two").ok();
-    own.mesh("forget two").ok();
-    assert!(own.mesh("xargs cp in {} ::: one two").stderr.contains("1 run, 1 reused"));
+    own.shell("echo 1 > one; echo 2 > two");
+    own.mesh("xargs cp {} {}.out ::: one two").ok();
+    own.mesh("forget two.out").ok();
+    assert!(own.mesh("xargs cp {} {}.out ::: one two").stderr.contains("1 run, 1 reused"));
 
     own.mesh("gc --clear").ok();
     assert!(!own.run("sort in > out").0);

@@ -184,7 +184,7 @@ fn a_thunk_sees_only_the_inputs_that_it_names() {
         "for path in {} /etc/passwd /usr/bin/env /root; do
            if [ -e $path ]; then echo sees $path; fi
          done > /out
-         echo pid $$ >> /out; echo ${{HOME:-homeless}} >> /out",
+         echo pid $PPID >> /out; echo ${{HOME:-homeless}} >> /out",
         secret.display()
     );
     let (results, _) = force(&mesh, &[script(&shell, &look, json!({}))]);
@@ -192,7 +192,7 @@ fn a_thunk_sees_only_the_inputs_that_it_names() {
     let lines: Vec<&str> = seen.lines().collect();
     assert_eq!(lines.len(), 2, "{seen}");
     let pid: u32 = lines[0].strip_prefix("pid ").unwrap().parse().unwrap();
-    assert!(pid < 10, "the process table is not its own: {seen}");
+    assert_eq!(pid, 1, "the process table is not its own: {seen}");
     assert_eq!(lines[1], "homeless");
 }
 

@@ -18,6 +18,7 @@ mod profiles;
 mod python;
 pub(crate) mod recording;
 mod replacing;
+mod strangers;
 pub(crate) mod supply;
 pub(crate) mod trace;
 mod variables;

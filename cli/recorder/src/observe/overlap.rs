@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use mesh_watch::{Change, SystemCall};
 use parking_lot::Mutex;
 
+use super::strangers::Strangers;
 use crate::model::system::{Effect, effect_of, is_python_cache};
 use crate::model::uncacheable::Uncacheable;
 use crate::os::paths::absolute;
@@ -70,45 +71,57 @@ impl Paths {
 }
 
 /// Paths that one command changes. They count until this is dropped.
-pub(crate) struct Claims(Arc<Mutex<Paths>>);
+pub(crate) struct Claims(Arc<Mutex<Paths>>, Option<Strangers>);
 
 impl Claims {
     pub(crate) fn new() -> Self {
         let (paths, mut running) = (Arc::default(), RUNNING.lock());
         running.retain(|other| other.strong_count() > 0);
         running.push(Arc::downgrade(&paths));
-        Self(paths)
+        Self(paths, None)
+    }
+
+    /// From now on, also finds the changes of other programs to these paths.
+    pub(super) fn watch_strangers(&mut self) {
+        self.1 = Some(Strangers::default());
     }
 
     /// Adds the paths that a system call is about to change.
     pub(crate) fn add_call(&self, call: &SystemCall) {
         const WRITING: u64 = (libc::O_ACCMODE | libc::O_CREAT | libc::O_TRUNC) as u64;
-        let add = |path: &Path, attempt| {
-            if let Some(place) = Attempt::place_of(attempt, path) {
-                self.add(&place, attempt);
-            }
+        // Returns the number of events that are still due at the path, such as the close of an open file.
+        let add = |path: &Path, attempt, events| {
+            let Some(place) = Attempt::place_of(attempt, path) else { return 0 };
+            let is_watched = self.add(&place, attempt);
+            self.1.as_ref().filter(|_| is_watched).map_or(0, |it| it.expect(&place, events))
         };
         match call {
-            SystemCall::Open { path, flags } if flags & WRITING != 0 => add(path, Attempt::Write),
+            SystemCall::Open { path, flags } if flags & WRITING != 0 => {
+                add(path, Attempt::Write, (flags & libc::O_ACCMODE as u64 != 0).into())
+            }
             SystemCall::Change(change) => match change {
-                Change::Make(path) | Change::Link(_, path) => add(path, Attempt::Create),
-                Change::Remove(path) | Change::RemoveDirectory(path) => add(path, Attempt::Remove),
-                Change::Move(from, to) | Change::MoveWithFlags(from, to) => {
-                    add(from, Attempt::Move);
-                    add(to, Attempt::Move);
+                Change::Make(path) | Change::Link(_, path) => add(path, Attempt::Create, 0),
+                Change::Remove(path) | Change::RemoveDirectory(path) => {
+                    add(path, Attempt::Remove, 1)
+                }
+                Change::Move(from, to) => add(to, Attempt::Move, 1 + add(from, Attempt::Move, 1)),
+                // An exchange is two moves.
+                Change::MoveWithFlags(from, to) => {
+                    let due = add(to, Attempt::Move, 2 + add(from, Attempt::Move, 2));
+                    add(from, Attempt::Move, due)
                 }
                 Change::Truncate(path) | Change::Attributes(path, _) | Change::Owner(path, _) => {
-                    add(path, Attempt::Write);
+                    add(path, Attempt::Write, 0)
                 }
             },
-            _ => {}
-        }
+            _ => 0,
+        };
     }
 
-    /// Adds a path without links, before the command changes it.
-    pub(crate) fn add(&self, path: &Path, attempt: Attempt) {
+    /// Adds a path without links, before the command changes it. Returns false if the attempt does not matter.
+    pub(crate) fn add(&self, path: &Path, attempt: Attempt) -> bool {
         if is_python_cache(path) || !attempt.matters_at(path) {
-            return;
+            return false;
         }
         let running = RUNNING.lock();
         let others = running.iter().filter_map(Weak::upgrade);
@@ -125,11 +138,13 @@ impl Claims {
             }
         }
         own.claimed.insert(path.to_owned());
+        true
     }
 
     /// Returns the reason why the files of the command may contain the work of another one.
     pub(crate) fn uncacheable(&self) -> Option<Uncacheable> {
-        self.0.lock().contested.clone().map(Uncacheable::Contested)
+        let contested = self.0.lock().contested.clone().map(Uncacheable::Contested);
+        contested.or_else(|| self.1.as_ref()?.uncacheable())
     }
 }
 

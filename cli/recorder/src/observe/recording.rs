@@ -104,6 +104,10 @@ impl Recording {
             foreign.extend(INPUT_AND_SAVED);
         }
         own.inherit(files);
+        // The files of a test are no part of its result.
+        if !plan.is_test {
+            own.claims.watch_strangers();
+        }
         own.set_probe(probe);
         let listening = Arc::clone(&channel);
         let build = host.cloned();

@@ -132,6 +132,11 @@ impl Maker {
         }
     }
 
+    /// Returns the names under which other members may have its results.
+    pub fn names(&self, store: &Store) -> Vec<ThunkName> {
+        Manifests::thunks(store, self.key).into_iter().chain(self.shared).collect()
+    }
+
     /// Removes its results, so that its next call runs, whatever other members know. Returns their number.
     pub(crate) fn forget(&self, store: &Store, manifests: &Manifests) -> Result<usize, BuildError> {
         self.shared.iter().try_for_each(|name| store.forget(*name))?;

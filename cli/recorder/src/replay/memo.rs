@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use mesh_protocol::codec::{self, Format};
 use mesh_protocol::disclosure::Environment;
-use mesh_protocol::name::Digest;
+use mesh_protocol::name::{Digest, ThunkName};
 use mesh_store::{BuildError, Store, files};
 use parking_lot::Mutex;
 
@@ -14,6 +14,7 @@ use super::variables::{ChangedVariables, VariableFingerprints, are_reads_seen};
 use crate::formats::objects::{encode_manifest, internal, read_manifest, read_object};
 use crate::model::fact::Fact;
 use crate::model::manifest::Manifest;
+use crate::model::system::is_python_cache;
 
 const NAMES: Format = Format { magic: *b"\x89MNAMES\x01", bytes_max: 4096 };
 
@@ -122,8 +123,39 @@ impl Manifests {
         Ok(store.add_result(command, name)?)
     }
 
-    /// Removes the results of a command, and returns their number.
+    /// Notes a thunk as which a command has run on another member.
+    pub(crate) fn add_thunk(
+        store: &Store,
+        command: Digest,
+        thunk: ThunkName,
+    ) -> Result<(), BuildError> {
+        Ok(store.add_result(key_of("thunks", command), thunk.digest())?)
+    }
+
+    /// Returns the latest of those thunks.
+    pub(crate) fn thunks(store: &Store, command: Digest) -> Vec<ThunkName> {
+        store.results(key_of("thunks", command)).into_iter().map(ThunkName).collect()
+    }
+
+    /// Removes the results of a command, once for each time at which the team has withdrawn them.
+    pub(crate) fn follow_withdrawal(
+        &self,
+        store: &Store,
+        command: Digest,
+        at_s: Option<u64>,
+    ) -> Result<(), BuildError> {
+        let Some(at_s) = at_s else { return Ok(()) };
+        let (key, time) = (key_of("withdrawn", command), store.put_bytes(&at_s.to_le_bytes())?);
+        if store.results(key) != [time] {
+            self.forget(store, command)?;
+            store.set_results(key, &[time])?;
+        }
+        Ok(())
+    }
+
+    /// Removes the results of a command and of its thunks, and returns the number of its own.
     pub(crate) fn forget(&self, store: &Store, command: Digest) -> Result<usize, BuildError> {
+        Self::thunks(store, command).into_iter().try_for_each(|thunk| store.set_aside(thunk))?;
         let all = Vec::from_iter(self.all(store, command));
         let bare = all.iter().find_map(Manifest::environment).map(|(bare, _)| bare);
         for key in bare.into_iter().chain([command]) {
@@ -141,7 +173,23 @@ impl Manifests {
     }
 }
 
+/// Returns the key of another list that belongs to a command.
+fn key_of(list: &str, command: Digest) -> Digest {
+    Digest::of(&[list.as_bytes(), &command.sha256].concat())
+}
+
 impl Manifest {
+    /// Returns true if another result has the same exit status, streams and files.
+    pub(crate) fn agrees_with(&self, other: &Self) -> bool {
+        let of = |it: &Self| {
+            let changes = it.changes.iter().filter(|(path, _)| !is_python_cache(path.as_ref()));
+            let files =
+                Vec::from_iter(changes.map(|(path, change)| (path.clone(), change.content())));
+            (it.code, it.stdout, it.stderr, files)
+        };
+        of(self) == of(other)
+    }
+
     /// Returns the key of its command without an environment, and the fingerprints of that, if they are noted.
     fn environment(&self) -> Option<(Digest, Digest)> {
         self.observed.facts.iter().find_map(|fact| match fact {

@@ -1,6 +1,7 @@
 //! The results of actions. Each is filed under the name of its action, with the files of the system that it has used, and
 //! counts where these are the same.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,7 +11,8 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::records::name_of_results;
 use mesh_protocol::thunk::Reduction;
-use mesh_store::Store;
+use mesh_protocol::wire::copies::RunMark;
+use mesh_store::{BuildError, Store};
 use serde::{Deserialize, Serialize};
 
 use super::exchange::Exchange;
@@ -48,12 +50,13 @@ pub struct ActionCache {
     is_local: bool,
 }
 
-/// Returns the name under which a member publishes its own runs, or that under which it keeps all others.
+/// Returns the name under which a member publishes its own runs, or that under which it keeps all others. Both have the
+/// same [mark](RunMark::named).
 fn name_of(action: Digest, is_published: bool) -> ThunkName {
     let platform = std::env::consts::ARCH.as_bytes();
-    name_of_results(Digest::of(
-        &[&RESULT.magic, platform, &action.sha256, &[is_published.into()]].concat(),
-    ))
+    let mut key = Digest::of(&[&RESULT.magic, platform, &action.sha256, &[1]].concat());
+    key.sha256[31] ^= u8::from(!is_published);
+    name_of_results(key)
 }
 
 impl ActionCache {
@@ -90,11 +93,9 @@ impl ActionCache {
             (run.end.code == 0 && has_image && self.context().import(&run.part).is_ok())
                 .then_some(run.end)
         };
-        let own = [true, false]
-            .into_iter()
-            .filter_map(|it| store.find_recorded(name_of(action, it)).ok()?);
-        let mut own =
-            own.flat_map(|it| it.outputs).filter_map(|(_, it)| valid(it.object().digest()));
+        let own =
+            [true, false].map(|it| self.team.recorded(name_of(action, it)).unwrap_or_default());
+        let mut own = own.into_iter().flatten().filter_map(valid);
         if let Some(end) = own.find(|end| end.objects().all(|it| store.contains(it))) {
             return Some((end, None));
         }
@@ -109,6 +110,29 @@ impl ActionCache {
             let _ = self.team.record(name_of(action, false), TAG, &bytes, Reduction::PRIVATE);
             Some((end, Some(result.member)))
         })
+    }
+
+    /// Returns true if an entry of the memo has the results of an action, and one of these has made one of the objects.
+    pub fn has_made(store: &Store, results: &Reduction, objects: &BTreeSet<Digest>) -> bool {
+        let runs = results.outputs.iter().filter(|(tag, _)| tag.as_str().starts_with(TAG));
+        let mut runs =
+            runs.filter_map(|(_, it)| read_object::<Run>(store, RESULT, it.object().digest()));
+        runs.any(|run| run.end.objects().any(|it| objects.contains(&it)))
+    }
+
+    /// Withdraws the results of an action from all members, if a new end differs from an old one. Blocks.
+    pub fn replace(
+        &self,
+        action: &Action,
+        old: &ActionEnd,
+        new: &ActionEnd,
+    ) -> Result<(), BuildError> {
+        if old.code != new.code || old.objects().ne(new.objects()) {
+            self.team.withdraw(&[RunMark::named(name_of(action.digest, true).digest())])?;
+            // The run has reported why it cannot be added.
+            let _ = self.add(action, new);
+        }
+        Ok(())
     }
 
     /// Adds the end of an action if it may be reused. Fails with the reason why a successful one is not. Blocks.

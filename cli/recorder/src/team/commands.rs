@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use mesh_protocol::codec::{self, Format};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
+use mesh_protocol::wire::copies::RunMark;
+use mesh_store::BuildError;
 use serde::{Deserialize, Serialize};
 
 use super::exchange::Published;
@@ -116,6 +118,16 @@ impl<'a> SharedCommand<'a> {
             refusals.insert(self.name, Unshared::ResultRefused(member, refusal));
         }
         None
+    }
+
+    /// Returns the time at which a member has last withdrawn its results, in seconds since 1970.
+    pub(crate) fn withdrawn_at(&self) -> Result<Option<u64>, BuildError> {
+        self.team.withdrawn_at(self.name)
+    }
+
+    /// Withdraws its results from all members.
+    pub(crate) fn withdraw(&self) -> Result<(), BuildError> {
+        self.team.withdraw(&[RunMark::named(self.name.digest())])
     }
 
     /// Returns the reason why the last [`Self::fetch`] has accepted no result, if it has found any.

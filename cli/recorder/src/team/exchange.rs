@@ -4,6 +4,8 @@ use std::fmt::Debug;
 
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::wire::copies::RunMark;
+use mesh_store::{Store, StoreError};
 
 /// A result of another member, which is in the store.
 #[derive(Clone, Debug)]
@@ -26,4 +28,9 @@ pub trait Exchange: Debug + Send + Sync {
 
     /// Publishes the reduction with this name. With `is_urgent`, waits until other members have a copy.
     fn announce(&self, name: ThunkName, is_urgent: bool);
+
+    /// Withdraws what has these marks, here and from the other members.
+    fn withdraw(&self, store: &Store, marks: &[RunMark]) -> Result<(), StoreError> {
+        store.withdraw(marks)
+    }
 }

@@ -13,6 +13,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::records::name_of_results;
 use mesh_protocol::thunk::{OutputObject, Reduction, Usage};
+use mesh_protocol::wire::copies::RunMark;
 use mesh_store::{BuildError, Store};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -111,6 +112,24 @@ impl Team {
         }
     }
 
+    /// Withdraws what has these marks from all members.
+    pub fn withdraw(&self, marks: &[RunMark]) -> Result<(), BuildError> {
+        Ok(self.exchange.withdraw(&self.store, marks)?)
+    }
+
+    /// Returns the time at which the results under a name were last withdrawn, in seconds since 1970.
+    pub(super) fn withdrawn_at(&self, name: ThunkName) -> Result<Option<u64>, BuildError> {
+        Ok(self.store.withdrawn_at(RunMark::named(name.digest()))?)
+    }
+
+    /// Returns the results that the memo has under a name, unless they were withdrawn.
+    pub(super) fn recorded(&self, name: ThunkName) -> Result<Vec<Digest>, BuildError> {
+        let withdrawn_s = self.withdrawn_at(name)?;
+        let known =
+            self.store.find_recorded(name)?.filter(|it| Some(it.finished_at_s) > withdrawn_s);
+        Ok(known.iter().flat_map(|it| it.outputs.values()).map(|it| it.object().digest()).collect())
+    }
+
     /// Makes a result the latest that this member publishes under a name. Its tag begins with `kind`.
     pub(super) fn publish(
         &self,
@@ -132,8 +151,7 @@ impl Team {
         executor: &str,
     ) -> Result<(), BuildError> {
         let (latest, empty) = (self.store.put_bytes(result)?, self.store.put_bytes(&[])?);
-        let known = self.store.find_recorded(name)?.into_iter().flat_map(|it| it.outputs);
-        let earlier = known.map(|(_, output)| output.object().digest());
+        let earlier = self.recorded(name)?.into_iter();
         let earlier = earlier.filter(|it| *it != latest && self.store.contains(*it));
         let all = std::iter::once(latest).chain(earlier).zip(0..limits::RESULTS_KEPT);
         let outputs = all.filter_map(|(object, rank)| {
@@ -141,6 +159,8 @@ impl Team {
             Some((format!("{kind}{rank}").parse().ok()?, output))
         });
         self.store.own_results_of(name, &self.root);
+        // It is later than a known withdrawal, whatever the clocks say.
+        let earliest_s = self.withdrawn_at(name)?.map_or(0, |at_s| at_s + 1);
         self.store.record(&Reduction {
             thunk: name,
             outputs: outputs.collect(),
@@ -148,7 +168,7 @@ impl Team {
             stderr: ValueName(empty),
             usage: Usage::default(),
             executor: executor.to_owned(),
-            finished_at_s: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
+            finished_at_s: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().max(earliest_s),
         })?;
         Ok(())
     }

@@ -97,6 +97,21 @@ impl Actions {
         stretch.session.submit(Submitted { action: Arc::new(action), runner, cache }).await
     }
 
+    /// Runs an action in place of its result, which all members lose if the run contradicts it.
+    pub async fn rerun(&self, action: Action) -> Result<ActionRun, BuildError> {
+        let (stretch, action) = (self.stretch().await, Arc::new(action));
+        let (runner, cache) = (Arc::clone(&self.runner), Arc::clone(&stretch.cache));
+        let old = block_in_place(|| cache.find(action.digest, &*self.images, true));
+        let run = stretch
+            .session
+            .submit(Submitted { action: Arc::clone(&action), runner, cache })
+            .await?;
+        if let Some((old, _)) = old {
+            block_in_place(|| stretch.cache.replace(&action, &old, &run.end))?;
+        }
+        Ok(run)
+    }
+
     /// Waits until the actions whose futures were dropped have ended. A runtime that shuts down earlier would fail their
     /// threads, which it cannot cancel.
     pub async fn stop(&self) {

@@ -201,7 +201,7 @@ async fn force_thunk(
 ) -> Result<(), ForceFailure> {
     let mut outputs = Map::new();
     for (tag, declared) in &thunk.spec().outputs {
-        match context.session.submit(OutputRef { thunk: name, tag: tag.clone() }).await {
+        match context.submit(OutputRef { thunk: name, tag: tag.clone() }).await {
             Ok(object) => {
                 outputs.insert(tag.to_string(), json!(object));
             }

@@ -57,7 +57,10 @@ impl ForceTarget {
             Self::Output(output) => Ok(value_of(&reduce(context, output).await?)?),
             Self::Placeholder(path, output) => {
                 let object = reduce(context, output).await?;
-                fill_placeholder(&context.store, path, output, &object)?;
+                // The step may have taken long.
+                if placeholder::read(path).map_err(CliError::io(path))?.as_ref() == Some(output) {
+                    fill_placeholder(&context.store, path, output, &object)?;
+                }
                 Ok(object.object())
             }
             Self::File(path) => Ok(context.store.name_file(path).map_err(CliError::from)?.name),
@@ -122,7 +125,7 @@ fn tags(name: ThunkName, thunk: &Thunk) -> String {
 }
 
 async fn reduce(context: &ForceContext, output: &OutputRef) -> Result<OutputObject, ForceFailure> {
-    let answer = context.session.submit(output.clone()).await;
+    let answer = context.submit(output.clone()).await;
     answer.map_err(|error| context.failure(&error))
 }
 

@@ -10,7 +10,7 @@ use std::io::{self, Read, Seek, Write};
 use std::ops::ControlFlow;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mesh_node::submissions::{JobVariables, SubmissionResult};
 use mesh_protocol::codec::{Format, Message};
@@ -22,7 +22,8 @@ use mesh_runner::{Deferred, Stage};
 use mesh_store::Store;
 use serde::{Deserialize, Serialize};
 
-use crate::args::Command;
+use crate::args::{Command, ResultArgs};
+use crate::commands::output_writer::{changed_meanwhile, has_changed};
 use crate::commands::{counted, print_bytes, test, xargs};
 use crate::config::home;
 use crate::error::CliError;
@@ -31,6 +32,9 @@ use crate::ui::stderr;
 
 /// Note in a job of tests that one of those that ran before the submission has failed.
 const FAILED_HERE: &[u8] = b"a test failed before the submission";
+
+/// Advice for a file that has changed since the submission.
+pub(super) const OVERWRITE_HINT: &str = "move it away, or add --overwrite";
 
 /// Everything that `mesh result` needs to finish a job.
 #[derive(Serialize, Deserialize)]
@@ -48,6 +52,10 @@ struct Continuation {
 impl Message for Continuation {
     const FORMAT: Format =
         Format { magic: *b"\x89MCONTI\x01", bytes_max: limits::SUBMISSION_BYTES };
+}
+
+pub(super) fn time_of(submission: &Submission) -> SystemTime {
+    UNIX_EPOCH + Duration::from_micros(submission.submitted_us)
 }
 
 /// Returns true if the program of a command is mesh itself.
@@ -110,7 +118,7 @@ fn capturing<T>(work: impl FnOnce() -> T) -> io::Result<(T, Vec<u8>)> {
 pub(super) fn enter(
     id: SubmissionId,
     submission: &Submission,
-    keeps: bool,
+    args: &ResultArgs,
 ) -> Result<u8, CliError> {
     let Continuation { directory, environment, .. } =
         Continuation::decode(&submission.continuation).map_err(invalid)?;
@@ -123,7 +131,8 @@ pub(super) fn enter(
     };
     let mut command =
         std::process::Command::new(std::env::current_exe().map_err(CliError::io("mesh"))?);
-    command.args(["result", "--entered", &id.to_string()]).args(keeps.then_some("--keep"));
+    command.args(["result", "--entered", &id.to_string()]);
+    command.args(args.keep.then_some("--keep")).args(args.overwrite.then_some("--overwrite"));
     Err(CliError::io(&directory)(
         command.env_clear().envs(environment).current_dir(&directory).exec(),
     ))
@@ -141,7 +150,7 @@ pub(super) fn shortfall(
         Continuation::decode(&submission.continuation).map_err(invalid)?;
     let is_test = is_test(&words);
     let recorder = Recorder::new(store.clone(), &home::directory()?);
-    let submitted = is_own.then(|| UNIX_EPOCH + Duration::from_micros(submission.submitted_us));
+    let submitted = is_own.then(|| time_of(submission));
     let (mut reasons, mut failed) = (Vec::new(), usize::from(printed == FAILED_HERE));
     let code_in = |report, command: &Deferred| {
         let code = recorder.code_in(report, submitted)?;
@@ -176,6 +185,7 @@ pub(super) fn resume(
     store: &Store,
     submission: &Submission,
     result: SubmissionResult,
+    overwrites: bool,
 ) -> Result<u8, CliError> {
     let Continuation { words, mut commands, printed, .. } =
         Continuation::decode(&submission.continuation).map_err(invalid)?;
@@ -186,7 +196,32 @@ pub(super) fn resume(
             report.zip(streams).map(|(report, streams)| RemoteResult { report, streams });
         command.thunk = store.read_thunk(command.output.thunk).ok().map(Into::into);
     }
+    // The files of tests stay on their workers.
+    if !overwrites && !is_test(&words) {
+        check_unchanged(store, &commands, time_of(submission))?;
+    }
     run(store, &words, &mut Stage::Resume(commands, printed))
+}
+
+/// Fails if a command would replace a file that has changed since a time, with its result or by another run.
+fn check_unchanged(store: &Store, all: &[Deferred], since: SystemTime) -> Result<(), CliError> {
+    let recorder = Recorder::new(store.clone(), &home::directory()?);
+    for command in all {
+        let report = command.result.as_ref().map(|it| &it.report);
+        for (path, content) in recorder.files_in(report, &command.written) {
+            // The first command, or an earlier `mesh result`, may have written it.
+            let is_of_mesh = || {
+                store.name_file(&path).is_ok_and(|it| Some(it.name.digest()) == content)
+                    || recorder
+                        .maker_of(&path)
+                        .is_some_and(|it| recorder.standing(&it, &path).has_made_content)
+            };
+            if has_changed(&path, since) && !is_of_mesh() {
+                return Err(changed_meanwhile(&path).hint(OVERWRITE_HINT));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn run(store: &Store, words: &[OsString], stage: &mut Stage) -> Result<u8, CliError> {

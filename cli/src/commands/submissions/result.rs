@@ -1,7 +1,6 @@
 //! `mesh result` and `mesh attach`
 
 use std::fs::File;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,7 +10,6 @@ use mesh_node::submissions::{
 };
 use mesh_protocol::name::{OutputRef, ValueName};
 use mesh_protocol::thunk::OutputObject;
-use mesh_protocol::tree::TreeEntry;
 use mesh_protocol::wire::submission::{Destination, Submission, SubmissionId};
 use mesh_store::{Store, files};
 use mesh_supervisor::placeholder;
@@ -104,10 +102,10 @@ fn deliver(id: SubmissionId, result: ValueName, args: &ResultArgs) -> Result<u8,
         return write_outputs(id, &submission, result, args).map(|()| exit::SUCCESS);
     }
     if !args.entered {
-        return deferred::enter(id, &submission, args.keep);
+        return deferred::enter(id, &submission, args);
     }
     let code = home::with_store(|store| {
-        deferred::resume(store, &submission, SubmissionResult::read(store, result)?)
+        deferred::resume(store, &submission, SubmissionResult::read(store, result)?, args.overwrite)
     })?;
     if !args.keep && code < exit::SIGNALLED {
         request_node(&Request::RemoveSubmission(id))?;
@@ -127,16 +125,11 @@ fn write_outputs(
     let failure = home::with_store(|store| {
         let result = SubmissionResult::read(store, result)?;
         let targets = || submission.targets.iter().zip(&result.outputs);
-        for ((_, destination), object) in targets().filter(|_| !args.overwrite) {
+        for ((output, destination), object) in targets().filter(|_| !args.overwrite) {
             if let (Destination::Path { path, .. }, Some(object)) = (destination, object) {
-                let is_tree = matches!(object, OutputObject::Tree(_));
-                check_unchanged(
-                    store,
-                    path.as_ref(),
-                    object.object(),
-                    is_tree,
-                    submission.submitted_us,
-                )?;
+                OutputWriter::new(store, &store.read_thunk(output.thunk)?, umask)
+                    .check_unchanged(object, path.as_ref(), deferred::time_of(submission))
+                    .map_err(|error| error.hint(deferred::OVERWRITE_HINT))?;
             }
         }
         for ((output, destination), object) in targets() {
@@ -177,34 +170,6 @@ fn write_outputs(
     };
     let code = exit.map_or(exit::FOUND_WRONG, status).max(exit::FOUND_WRONG);
     Err(CliError::new(code, format_args!("job {id} failed: {}", one_line(&reason))))
-}
-
-/// Fails if writing an object would replace a file that has changed since this time.
-fn check_unchanged(
-    store: &Store,
-    path: &Path,
-    name: ValueName,
-    is_tree: bool,
-    since_us: u64,
-) -> Result<(), CliError> {
-    let Ok(found) = path.metadata() else { return Ok(()) };
-    if is_tree && found.is_dir() {
-        return store.read_tree(name)?.entries().try_for_each(|(below, entry)| {
-            let (name, is_tree) = match entry {
-                TreeEntry::Directory(name) => (*name, true),
-                TreeEntry::File { name, .. } => (*name, false),
-                TreeEntry::Symlink(_) if path.join(below).is_symlink() => return Ok(()),
-                TreeEntry::Symlink(text) => (ValueName::of(text.as_bytes()), false),
-            };
-            check_unchanged(store, &path.join(below), name, is_tree, since_us)
-        });
-    }
-    let changed_us = i128::from(found.ctime()) * 1_000_000 + i128::from(found.ctime_nsec() / 1000);
-    if found.is_file() && changed_us > since_us.into() && store.name_file(path)?.name != name {
-        let text = format!("{} has changed since the submission", path.display());
-        return Err(CliError::new(exit::FOUND_WRONG, text).hint("move it away, or add --overwrite"));
-    }
-    Ok(())
 }
 
 /// Replaces a placeholder with its value. Without one, removes it, so that the next build makes the file again.

@@ -65,8 +65,6 @@ pub(super) struct LauncherConfig {
     pub(super) nice: u8,
     /// True if the launcher and its children have the lowest priority.
     pub(super) is_idle: bool,
-    /// Maximum total size of the files in a sandbox.
-    pub(super) files_bytes: u64,
     /// Maximum memory of all jobs together.
     pub(super) memory_bytes: Option<u64>,
     /// Number of init processes to create ahead.
@@ -150,6 +148,8 @@ pub(super) struct ProgramExit {
     pub(super) status: i32,
     /// Whether a process was killed for lack of memory.
     pub(super) out_of_memory: OomCause,
+    /// Description of another limit of this machine that the job has exceeded.
+    pub(super) limit: Option<String>,
     pub(super) cpu_time: Span,
     pub(super) memory_peak_bytes: u64,
 }
@@ -193,10 +193,8 @@ pub(super) struct SandboxSpec {
     pub(super) memory_bytes: Option<u64>,
     /// Memory limit that init enforces if no control group does.
     pub(super) watched_bytes: Option<u64>,
-    /// Maximum total size of the files in the sandbox.
+    /// Maximum total size of the files in the sandbox, and maximum total length of the outputs, holes included.
     pub(super) files_bytes: u64,
-    /// Maximum total length of the outputs, holes included.
-    pub(super) outputs_bytes: u64,
     pub(super) processes: u64,
     /// True if the program runs at idle priority, in the session of the launcher.
     pub(super) is_idle: bool,

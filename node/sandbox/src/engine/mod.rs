@@ -200,7 +200,6 @@ impl SandboxEngine {
             control_groups,
             nice,
             is_idle: false,
-            files_bytes,
             memory_bytes,
             ready,
             isolation,

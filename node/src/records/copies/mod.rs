@@ -33,8 +33,9 @@ use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::copies::{Attestation, CopyId, Greeting, Room, RunMark, Terms};
+use mesh_protocol::wire::records::RecordKey;
 use mesh_protocol::wire::summaries::Summary;
-use mesh_store::{Builder, Store, StoreError, StoreOptions};
+use mesh_store::{Builder, Store, StoreError, StoreOptions, Withdrawals};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, watch};
@@ -42,11 +43,10 @@ use tokio::time::Instant;
 
 pub use self::cache_use::{STATISTICS_BYTES, STATISTICS_FILE};
 pub(crate) use self::sender::serve;
-use self::withdrawals::Withdrawals;
 pub use self::withdrawals::{Imports, forget_runs, forget_with_users};
 use super::client::RecordsClient;
 use super::own_records::has;
-use super::{Records, RecordsState};
+use super::{Acceptance, Known, Records, RecordsState};
 use crate::in_place::in_place;
 use crate::leasing::peer_of;
 use crate::net::identity::Ed25519;
@@ -174,19 +174,22 @@ impl Copies {
         }
     }
 
-    /// Removes the results of these runs from the memo, and passes new withdrawals on. Blocks.
+    /// Applies the withdrawals that are new, and passes them on. Blocks.
     fn withdraw(&self, store: &Store, mut runs: Vec<(RunMark, u64)>) -> Result<(), StoreError> {
         runs.retain(|(run, at_s)| self.withdrawals.lock().is_news(*run, *at_s));
         if runs.is_empty() {
             return Ok(());
         }
-        forget_runs(store, &runs.iter().map(|(run, _)| *run).collect())?;
-        // Last, so that the next greeting repeats what has failed.
-        for (run, at_s) in runs {
-            store.copies().add_withdrawal(run, at_s)?;
-            let displaced = self.withdrawals.lock().add(run, at_s);
-            displaced.map_or(Ok(()), |it| store.copies().remove_withdrawal(it))?;
-        }
+        store.add_withdrawals(runs)?;
+        self.on_withdrawals(store)
+    }
+
+    /// Passes on the withdrawals that the store has got. Blocks.
+    fn on_withdrawals(&self, store: &Store) -> Result<(), StoreError> {
+        // Under the lock, so that an older state cannot replace a newer one.
+        let mut known = self.withdrawals.lock();
+        *known = store.withdrawals()?;
+        drop(known);
         self.tell(|news| news.has_withdrawals = true);
         Ok(())
     }
@@ -329,7 +332,7 @@ impl Records {
         if !swarm.is_ephemeral() {
             store.copies().begin_membership()?;
         }
-        let withdrawals = Mutex::new(Withdrawals::of(store)?);
+        let withdrawals = Mutex::new(store.withdrawals()?);
         self.shared.copies.get_or_init(|| {
             Arc::new(Copies {
                 swarm,
@@ -376,10 +379,29 @@ impl Records {
         }
     }
 
-    /// Withdraws the results of these runs from all members. Blocks.
-    pub(crate) fn withdraw(&self, runs: &[RunMark]) -> Result<(), StoreError> {
-        let runs = runs.iter().map(|run| (*run, now_s())).collect();
-        self.shared.copies.get().map_or(Ok(()), |it| it.withdraw(&self.shared.store, runs))
+    /// Withdraws what has these marks from all members. Blocks.
+    pub(crate) fn withdraw(&self, marks: &[RunMark]) -> Result<(), StoreError> {
+        self.shared.store.withdraw(marks)?;
+        self.shared.copies.get().map_or(Ok(()), |it| it.on_withdrawals(&self.shared.store))
+    }
+
+    /// Withdraws the results of a thunk that members know, except those that agree with the one in the memo.
+    pub(crate) async fn withdraw_others(self, thunk: ThunkName) {
+        let mut all = in_place(|| self.shared.own_copies(thunk));
+        let connected =
+            self.shared.connected.lock().iter().copied().take(limits::PROVIDERS).collect();
+        all.extend(self.look_up_at(RecordKey::Reduction(thunk), Some(connected)).await);
+        let withdrawn = in_place(|| {
+            let own = self.shared.store.find_recorded(thunk)?;
+            let all = all.iter().filter(|it| self.shared.accepts(it, &Acceptance::default()));
+            let others = all.filter_map(Known::reduction);
+            let others = others.filter(|it| own.as_ref().is_none_or(|own| !own.agrees_with(it)));
+            let runs = Vec::from_iter(others.filter_map(RunMark::of));
+            if runs.is_empty() { Ok(()) } else { self.withdraw(&runs) }
+        });
+        if let Err(error) = withdrawn {
+            tracing::warn!(%thunk, %error, "cannot withdraw the earlier results of a step");
+        }
     }
 
     /// Returns true if a look-up may find something although no member is connected.

@@ -1,62 +1,20 @@
-//! Withdrawals: runs whose results no longer count, and the removal of these and of those of revoked builders.
+//! Removes forgotten results and those of revoked builders, with all that was made from them.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
-use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::wire::admission::Cohort;
 use mesh_protocol::wire::copies::RunMark;
-use mesh_store::{Builder, Store, StoreError, Topic, files};
+use mesh_store::{Builder, Store, StoreError, Topic, Withdrawals, files};
 
 use crate::leasing::peer_of;
-use crate::net::membership::{Membership, now_s};
+use crate::net::membership::Membership;
 use crate::net::swarm::SwarmHandle;
 
 /// File in a store with the hash of the revocations whose results are gone from it.
 const SWEPT: &str = "revocations";
-
-/// The latest withdrawals, with their times in seconds since 1970.
-pub(super) struct Withdrawals(BTreeMap<RunMark, u64>);
-
-impl Withdrawals {
-    pub(super) fn of(store: &Store) -> Result<Self, StoreError> {
-        Ok(Self(store.copies().withdrawals()?.into_iter().collect()))
-    }
-
-    pub(super) fn all(&self) -> Vec<(RunMark, u64)> {
-        self.0.iter().map(|(run, at_s)| (*run, *at_s)).take(limits::WITHDRAWN_KEPT).collect()
-    }
-
-    pub(super) fn has(&self, reduction: &Reduction) -> bool {
-        !self.0.is_empty() && RunMark::of(reduction).is_some_and(|run| self.0.contains_key(&run))
-    }
-
-    /// Returns true if a withdrawal is unknown, and would be kept. Members would otherwise pass it around without end.
-    pub(super) fn is_news(&self, run: RunMark, at_s: u64) -> bool {
-        let now_s = now_s();
-        let is_current = now_s.saturating_sub(limits::COPY_LIFE.s()) < at_s
-            && at_s <= now_s + limits::RECORD_SKEW.s();
-        is_current
-            && !self.0.contains_key(&run)
-            && self.displaced().is_none_or(|oldest| oldest < (at_s, run))
-    }
-
-    /// Returns the withdrawal that has to go for a new one.
-    fn displaced(&self) -> Option<(u64, RunMark)> {
-        let all = self.0.iter().map(|(run, at_s)| (*at_s, *run));
-        (self.0.len() >= limits::WITHDRAWN_KEPT).then(|| all.min())?
-    }
-
-    /// Adds a withdrawal, and returns the one that it has displaced.
-    pub(super) fn add(&mut self, run: RunMark, at_s: u64) -> Option<RunMark> {
-        let oldest = self.displaced().map(|(_, oldest)| oldest);
-        oldest.iter().for_each(|it| _ = self.0.remove(it));
-        self.0.insert(run, at_s);
-        oldest
-    }
-}
 
 /// Revokes the results of these runs in a memo, under all their names.
 pub fn forget_runs(store: &Store, runs: &BTreeSet<RunMark>) -> Result<(), StoreError> {
@@ -114,7 +72,7 @@ impl Imports {
         // It is usually missing.
         let _ = std::fs::remove_file(store.root().join(SWEPT));
         let revoked = member.into_iter().flat_map(|it| it.revocations()).map(|it| it.peer);
-        Ok(Self { revoked: revoked.collect(), withdrawals: Withdrawals::of(store)? })
+        Ok(Self { revoked: revoked.collect(), withdrawals: store.withdrawals()? })
     }
 
     /// Returns false if a result was withdrawn, or if its builder was revoked.

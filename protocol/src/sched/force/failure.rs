@@ -40,6 +40,8 @@ pub enum FailureClass {
     DiskFull,
     /// The program needs something that only a sandbox can isolate. The machine is healthy.
     NeedsSandbox,
+    /// The program has exceeded a limit of this machine, which is healthy. Another one may have room.
+    Limit,
 }
 
 /// Error of a demand.

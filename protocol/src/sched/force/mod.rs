@@ -419,8 +419,8 @@ impl Force {
         let allowed = match failure.class {
             FailureClass::Program => self.policy.program_attempts,
             FailureClass::Machine => self.policy.machine_attempts,
-            // The disk will still be full, and the engine the same.
-            FailureClass::DiskFull | FailureClass::NeedsSandbox => 1,
+            // The disk will still be full, and the engine and its limits the same.
+            FailureClass::DiskFull | FailureClass::NeedsSandbox | FailureClass::Limit => 1,
         };
         let tried = self.attempts.get(&id).copied().unwrap_or(0);
         let is_standalone = self.standalone.contains(&id);
@@ -432,7 +432,9 @@ impl Force {
         }
         let cause = match failure.class {
             FailureClass::Program => FailureCause::Program,
-            FailureClass::Machine | FailureClass::NeedsSandbox => FailureCause::Machine,
+            FailureClass::Machine | FailureClass::NeedsSandbox | FailureClass::Limit => {
+                FailureCause::Machine
+            }
             FailureClass::DiskFull => FailureCause::DiskFull,
         };
         let reason = failure.reason.clone();

@@ -50,7 +50,7 @@ pub(super) fn fail(s: &mut Schedule, id: LeaseId, peer: Option<PeerId>, failure:
     } else {
         s.record.avoid_peer(task.name, peer);
         task.failures += 1;
-        if has_others {
+        if has_others && class != FailureClass::Limit {
             s.record.reputations.record_failure(s.now, peer);
         }
         has_copy || has_others && task.failures < limits::LEASE_MACHINE_FAILURES

@@ -31,7 +31,7 @@ pub(crate) const MAGIC: [u8; 3] = [0xf5, b'L', b'R'];
 pub(crate) enum Kind {
     /// The thunk reduced to the encoded reduction that follows.
     Reduction,
-    /// Earlier reductions of the thunk are void.
+    /// Earlier reductions of the thunk are void. The last one may follow.
     Forget,
     /// The object is pinned; a note follows.
     Pin,

@@ -26,8 +26,18 @@ fn hostile() -> Vec<Hostile> {
             "its outputs have 214748364800 bytes",
         ),
         ("a smaller sparse output", "truncate -s 63M /o/out; exit 3", plain(), "exit status 3"),
-        ("files", "head -c 100M /dev/zero > /o/out", plain(), "No space left"),
-        ("files in /dev/shm", "head -c 100M /dev/zero > /dev/shm/f", plain(), "No space left"),
+        (
+            "files",
+            "exec > /o/out; head -c 100M /dev/zero; while :; do :; done",
+            plain(),
+            "bytes of files",
+        ),
+        (
+            "files in /dev/shm",
+            "exec > /dev/shm/f; head -c 100M /dev/zero; while :; do :; done",
+            plain(),
+            "bytes of files",
+        ),
         ("more memory than its limit", "tail /dev/zero", mib(32), "it ran out of memory"),
         (
             "more memory than its limit, in files",

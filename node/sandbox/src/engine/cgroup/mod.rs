@@ -261,7 +261,7 @@ impl JobCgroup {
             return false;
         }
         match kind {
-            Kind::PidsV1 => true,
+            Kind::PidsV1 => !self.has_refused_process(),
             // The peak cannot be reset before Linux 6.12.
             Kind::UnifiedV2 => false,
             Kind::MemoryV1 => {
@@ -284,6 +284,12 @@ impl JobCgroup {
     /// Returns whether the group limits the number of processes.
     pub(super) fn bounds_processes(&self) -> bool {
         self.parts.iter().any(|(kind, _)| *kind != Kind::MemoryV1)
+    }
+
+    /// Returns whether the limit on processes has made a `fork` fail. The count cannot be reset.
+    pub(super) fn has_refused_process(&self) -> bool {
+        let mut parts = self.parts.iter().filter(|(kind, _)| *kind != Kind::MemoryV1);
+        parts.any(|(_, directory)| read_count(directory, "pids.events", "max ") > 0)
     }
 
     /// Moves this process, which has one thread, into the group.

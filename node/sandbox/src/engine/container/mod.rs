@@ -27,7 +27,7 @@ use mesh_watch::notify;
 use rustix::event::{PollFd, PollFlags};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
-use rustix::process::{DumpableBehavior, Resource, Signal};
+use rustix::process::{DumpableBehavior, Signal};
 
 use self::broker::Broker;
 use self::places::Places;
@@ -37,7 +37,7 @@ use super::filter::{self, JobFilter};
 use super::init::lookups::{self, LookupLog};
 use super::init::oom_score::OomScore;
 use super::init::processes::JobProcesses;
-use super::init::program::{self, Program};
+use super::init::program::Program;
 use super::init::{Init, JobFds, Walls};
 use super::ipc::{self, SandboxEvent, SandboxSpec, Step, StepError, report};
 use super::merged;
@@ -180,7 +180,6 @@ impl ContainerLauncher {
         init: &OwnedFd,
     ) -> Result<(), StepError> {
         confine::program(self.isolation)?;
-        program::set_limit(Resource::Fsize, spec.files_bytes, spec.files_bytes)?;
         filter::install_for_launcher().map_err(|_| Errno::INVAL).step("filter system calls")?;
         let proxied = proxy.into_iter().flat_map(broker::Proxy::calls);
         let logged = notify::lookups::numbers().filter(|_| lookups::is_wanted(spec));

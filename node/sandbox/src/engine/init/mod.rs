@@ -5,6 +5,7 @@
 //! (program ended: kill the rest) → report → send outputs → exit. If the engine closes its end of the socket,
 //! in any state, init exits, and the kernel kills the other processes.
 
+mod limits;
 pub(super) mod lookups;
 pub(super) mod oom_score;
 mod outputs;
@@ -39,14 +40,14 @@ use super::launcher::namespaces;
 use super::mapped::JobDirectory;
 use super::process::{self, Cloned, SingleThreaded};
 
-/// Interval at which memory is measured if no control group limits it.
+/// Interval at which the usage of a job is measured.
 const WATCH_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Interval at which the processes of a frozen job are stopped again.
 const FREEZE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A directory of the file system in memory that every sandbox has.
-const FILES: &str = "/tmp";
+/// Lowest process number of a program. The kernel continues there after the highest one.
+const FIRST_PID_MIN: u64 = 300;
 
 /// The descriptors that the engine sends for one job.
 pub(super) struct JobFds {
@@ -98,7 +99,8 @@ pub(super) struct InitContext<'a> {
     pub(super) group: &'a JobCgroup,
     pub(super) filter: &'a JobFilter,
     pub(super) single: &'a SingleThreaded,
-    pub(super) files_bytes: u64,
+    /// Position of the job's first process number in the range of all, as a fraction of 2^64.
+    pub(super) pid_position: u64,
 }
 
 /// Runs the job in its sandbox, and exits.
@@ -148,8 +150,17 @@ fn begin(context: &InitContext<'_>) -> Result<OomScore, StepError> {
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)
         .step("protect the memory of the init process")?;
     context.group.join().step("join the job's control groups")?;
-    rootfs::begin(context.files_bytes)?;
+    // Only a kernel without CONFIG_CHECKPOINT_RESTORE refuses it. Numbers then begin at 2.
+    let _ = set_first_pid(context.pid_position);
+    rootfs::begin()?;
     Ok(score)
+}
+
+/// Sets the number of the next process in this pid namespace. Programs derive seeds and unique names from it.
+fn set_first_pid(position: u64) -> Option<()> {
+    let end: u64 = std::fs::read_to_string("/proc/sys/kernel/pid_max").ok()?.trim().parse().ok()?;
+    let last = FIRST_PID_MIN + (((position >> 32) * end.checked_sub(FIRST_PID_MIN)?) >> 32);
+    std::fs::write("/proc/sys/kernel/ns_last_pid", last.to_string()).ok()
 }
 
 /// Builds the sandbox. Returns its spec and the standard input of the program.
@@ -165,9 +176,6 @@ fn prepare(
     // Only now: the group becomes the root of the namespace, whose limits cannot be written from inside where
     // systemd has mounted the hierarchy (cgroups(7), `nsdelegate`). Without a namespace, a job sees the name of its group.
     let _ = process::unshare(libc::CLONE_NEWCGROUP, context.single);
-    if spec.files_bytes < context.files_bytes {
-        rootfs::shrink(spec.files_bytes)?;
-    }
     // Both paths are on read-only mounts. Otherwise the job, whose user owns these files, could change their
     // mode and times through a descriptor that was only opened for reading.
     let open = |path: &str| {
@@ -228,6 +236,8 @@ pub(super) struct Init<'a> {
     cpu_time: Span,
     memory_peak_bytes: u64,
     over_bound: bool,
+    /// The first limit of this machine that the job has exceeded, besides that on memory.
+    limit: Option<String>,
 }
 
 impl<'a> Init<'a> {
@@ -278,8 +288,18 @@ impl<'a> Init<'a> {
         processes: JobProcesses,
         walls: Walls,
     ) -> Self {
-        let (cpu_time, memory_peak_bytes, over_bound) = (Span::ZERO, 0, false);
-        Self { group, events, program, processes, walls, cpu_time, memory_peak_bytes, over_bound }
+        let (cpu_time, memory_peak_bytes, over_bound, limit) = (Span::ZERO, 0, false, None);
+        Self {
+            group,
+            events,
+            program,
+            processes,
+            walls,
+            cpu_time,
+            memory_peak_bytes,
+            over_bound,
+            limit,
+        }
     }
 
     /// Waits for the end of the job, and sends it and the outputs to the engine.
@@ -294,6 +314,14 @@ impl<'a> Init<'a> {
         };
         if let Err(what) = self.walls.check(spec, true) {
             return ipc::send(socket, &SandboxEvent::Declined(what), &[]);
+        }
+        if exit.limit.is_some() {
+            ipc::send(socket, &SandboxEvent::Ended(exit), &[])?;
+            return ipc::send(
+                socket,
+                &SandboxEvent::Outputs { found: Vec::new(), last: true },
+                &[],
+            );
         }
         let is_checked = spec.other_files != OtherFiles::Ignored && exit.status == 0;
         ipc::send(socket, &SandboxEvent::Ended(exit), &[])?;
@@ -312,16 +340,14 @@ impl<'a> Init<'a> {
     /// Waits for the program's end, then kills and reaps all other processes. Returns `None` if the engine
     /// has cancelled the job, or if it is declined.
     fn wait(&mut self, socket: &OwnedFd, spec: &SandboxSpec) -> Result<Option<ProgramExit>, Errno> {
-        let watched = spec.watched_bytes.filter(|_| !self.group.bounds_memory());
         let (mut measured, mut is_frozen) = (Instant::now(), false);
         let status = loop {
             if is_frozen {
                 // Again and again, because a process can have a timer that continues it.
                 self.processes.signal(Signal::STOP);
             }
-            let pause =
-                if is_frozen { Some(FREEZE_INTERVAL) } else { watched.and(Some(WATCH_INTERVAL)) };
-            let pause = pause.and_then(|pause| Timespec::try_from(pause).ok());
+            let pause = if is_frozen { FREEZE_INTERVAL } else { WATCH_INTERVAL };
+            let pause = Timespec::try_from(pause).ok();
             let sources = [&self.events, socket].into_iter().chain(self.walls.sources(is_frozen));
             let mut polled: Vec<_> = sources.map(|it| PollFd::new(it, PollFlags::IN)).collect();
             rustix::io::retry_on_intr(|| rustix::event::poll(&mut polled, pause.as_ref()))?;
@@ -358,13 +384,11 @@ impl<'a> Init<'a> {
                 continue;
             }
             measured = Instant::now();
-            if watched.is_some_and(|bound| self.memory_now() > bound) {
-                self.over_bound = true;
+            if self.exceeds_limits(spec) {
                 self.processes.signal(Signal::KILL);
             }
         };
-        let is_full = self.files().is_some_and(|found| found.f_bfree == 0);
-        self.over_bound |= status != 0 && Some(spec.files_bytes) == spec.watched_bytes && is_full;
+        self.exceeds_limits(spec);
         self.processes.signal(Signal::KILL);
         while let Some(reaped) = none_left(process::reap(true))? {
             self.count(&reaped);
@@ -374,6 +398,7 @@ impl<'a> Init<'a> {
         Ok(Some(ProgramExit {
             status,
             out_of_memory: self.out_of_memory(spec),
+            limit: self.limit.take(),
             cpu_time: self.cpu_time,
             memory_peak_bytes: peak,
         }))
@@ -386,12 +411,27 @@ impl<'a> Init<'a> {
             return SandboxEvent::Declined(what);
         }
         self.memory_now();
+        self.exceeds_limits(spec);
         SandboxEvent::Resting(ProgramExit {
             status: 0,
             out_of_memory: self.out_of_memory(spec),
+            limit: self.limit.clone(),
             cpu_time: self.cpu_time + self.processes.cpu_time(),
             memory_peak_bytes: self.group.memory_peak_bytes().unwrap_or(self.memory_peak_bytes),
         })
+    }
+
+    /// Measures the job, and returns true if it has exceeded a limit.
+    fn exceeds_limits(&mut self, spec: &SandboxSpec) -> bool {
+        let watched = spec.watched_bytes.filter(|_| !self.group.bounds_memory());
+        self.over_bound |= watched.is_some_and(|bound| self.memory_now() > bound);
+        let of_files = || match self.walls {
+            Walls::Namespaces(_) => limits::of_sandbox(spec),
+            _ => limits::of_directory(spec, &self.processes),
+        };
+        let of_processes = || limits::of_processes(spec, self.group, &self.processes);
+        self.limit = self.limit.take().or_else(of_files).or_else(of_processes);
+        self.over_bound || self.limit.is_some()
     }
 
     fn out_of_memory(&self, spec: &SandboxSpec) -> OomCause {
@@ -442,17 +482,11 @@ impl<'a> Init<'a> {
 
     /// Returns an estimate of the memory in use: that of the processes, and the files of the sandbox.
     fn memory_now(&mut self) -> u64 {
-        let files = self
-            .files()
-            .map_or(0, |found| found.f_blocks.saturating_sub(found.f_bfree) * found.f_bsize as u64);
+        let is_in_memory = matches!(self.walls, Walls::Namespaces(_));
+        let files = if is_in_memory { limits::files_in_memory().0 } else { 0 };
         let now = self.processes.memory_bytes() + files;
         self.memory_peak_bytes = self.memory_peak_bytes.max(now);
         now
-    }
-
-    /// Returns the state of the file system in memory. Only a sandbox has one.
-    fn files(&self) -> Option<rustix::fs::StatFs> {
-        rustix::fs::statfs(FILES).ok().filter(|_| matches!(self.walls, Walls::Namespaces(_)))
     }
 }
 

@@ -99,7 +99,7 @@ impl Measure {
 
 /// Checks the total size of the outputs. Must run before any of them is stored.
 pub(super) fn measure(spec: &SandboxSpec) -> Result<(), Excess> {
-    let mut measure = Measure { bytes: 0, bytes_max: spec.outputs_bytes, files: 0 };
+    let mut measure = Measure { bytes: 0, bytes_max: spec.files_bytes, files: 0 };
     for path in &spec.outputs {
         match stat_output(spec, path) {
             Some((FileType::RegularFile, bytes)) => measure.add(bytes)?,
@@ -114,7 +114,7 @@ pub(super) fn measure(spec: &SandboxSpec) -> Result<(), Excess> {
 
 /// Sends one output while the job runs, if it is a file within the limit.
 pub(super) fn peek(socket: &OwnedFd, spec: &SandboxSpec, index: usize) -> Result<(), Errno> {
-    let fits = |path: &&String| matches!(stat_output(spec, path), Some((FileType::RegularFile, bytes)) if bytes <= spec.outputs_bytes);
+    let fits = |path: &&String| matches!(stat_output(spec, path), Some((FileType::RegularFile, bytes)) if bytes <= spec.files_bytes);
     // The job could still put a FIFO in its place.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK;
     let file = spec.outputs.get(index).filter(fits).and_then(|path| open(spec, path, flags));

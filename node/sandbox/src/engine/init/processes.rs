@@ -5,7 +5,8 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::rc::Rc;
 
 use mesh_protocol::time::Span;
-use rustix::fs::{AtFlags, Dir};
+use mesh_store::OBJECT_MTIME_S;
+use rustix::fs::{AtFlags, Dir, Mode, OFlags};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
 
 use crate::engine::ipc::{Step, StepError};
@@ -80,6 +81,28 @@ impl JobProcesses {
     pub(super) fn cpu_time(&self) -> Span {
         let stats = self.list().into_iter().filter_map(|pid| Stat::below(self, pid));
         proc::duration_of(stats.map(|stat| stat.cpu_ticks).sum()).into()
+    }
+
+    /// Returns the number of their threads.
+    pub(super) fn threads(&self) -> u64 {
+        let of = |pid| Status::below(self, pid)?.field("Threads")?.parse::<u64>().ok();
+        self.list().into_iter().filter_map(of).sum()
+    }
+
+    /// Returns the space of the largest file that they have open, apart from inputs, in bytes.
+    pub(super) fn largest_written_bytes(&self) -> u64 {
+        let of = |pid| {
+            let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
+            let open = rustix::fs::openat(self, format!("{pid}/fd"), flags, Mode::empty()).ok()?;
+            let files = Dir::read_from(&open).ok()?.flatten();
+            let files = files
+                .filter_map(|it| rustix::fs::statat(&open, it.file_name(), AtFlags::empty()).ok());
+            files
+                .filter(|it| it.st_mtime != OBJECT_MTIME_S)
+                .map(|it| it.st_blocks as u64 * 512)
+                .max()
+        };
+        self.list().into_iter().filter_map(of).max().unwrap_or(0)
     }
 
     /// Returns the bytes that only these processes use: pages without a file behind them, and page tables, which also

@@ -18,6 +18,9 @@ const NOT_FOUND: i32 = 127;
 /// Exit status of a program that cannot be executed, as in a shell.
 const NOT_EXECUTABLE: i32 = 126;
 
+/// Factor by which the kernel's limit on processes exceeds the one that the init process enforces, without a control group.
+pub(super) const PROCESSES_HEADROOM: u64 = 2;
+
 /// Pause between two attempts to execute a program that is open for writing.
 const BUSY_NS: i64 = 1_000_000;
 /// Maximum number of these attempts.
@@ -43,7 +46,11 @@ impl Program {
             arguments: all(&spec.arguments)?,
             environment: all(&spec.environment)?,
             directory: text(&spec.place_of(&spec.working_directory))?,
-            processes: if group.bounds_processes() { NO_LIMIT } else { spec.processes },
+            processes: if group.bounds_processes() {
+                NO_LIMIT
+            } else {
+                spec.processes.saturating_mul(PROCESSES_HEADROOM)
+            },
             is_idle: spec.is_idle,
         })
     }

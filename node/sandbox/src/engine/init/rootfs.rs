@@ -9,7 +9,6 @@ use std::fs::File;
 use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
-use mesh_protocol::limits;
 use mesh_store::OBJECT_MTIME_S;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, Timespec, Timestamps};
 use rustix::mount::{MountFlags, UnmountFlags};
@@ -25,26 +24,16 @@ const ROOT: &str = "root";
 const SHOWN_TO_DRIVERS: [&str; 4] = ["driver", "devices", "cpuinfo", "meminfo"];
 
 /// Mounts and enters the file system in memory for the files of a job. This step does not depend on the job.
-pub(crate) fn begin(files_bytes: u64) -> Result<(), StepError> {
-    let inodes = limits::SANDBOX_FILES;
-    let options = format!("mode=0755,size={files_bytes},nr_inodes={inodes}");
+pub(crate) fn begin() -> Result<(), StepError> {
+    // No write may fail for lack of space: the init process enforces the limits.
+    let options = c"mode=0755,size=1024t,nr_inodes=1g";
     let flags = MountFlags::NOSUID | MountFlags::NODEV;
-    let options = std::ffi::CString::new(options).step("encode the mount options")?;
-    rustix::mount::mount("tmpfs", namespaces::WORK, "tmpfs", flags, options.as_c_str())
+    rustix::mount::mount("tmpfs", namespaces::WORK, "tmpfs", flags, options)
         .step("mount a file system in memory")?;
     rustix::process::chdir(namespaces::WORK).step("enter the file system in memory")?;
     make_directory(ROOT, 0o755)?;
     make_directory("shm", 0o1777)?;
     set_time("shm")
-}
-
-/// Reduces the size limit of the file system in memory.
-pub(super) fn shrink(files_bytes: u64) -> Result<(), StepError> {
-    let options =
-        std::ffi::CString::new(format!("size={files_bytes}")).step("encode the mount options")?;
-    let flags = MountFlags::NOSUID | MountFlags::NODEV;
-    rustix::mount::mount_remount(namespaces::WORK, flags, options.as_c_str())
-        .step("limit the file system in memory")
 }
 
 /// Builds the file system that `spec` describes, and makes it the root.

@@ -21,6 +21,7 @@ pub(super) mod probe;
 
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 
@@ -57,6 +58,10 @@ const READY_MAX: u32 = 64;
 
 /// Idle time before an init process is created ahead. Jobs in quick succession would otherwise wait for it.
 const QUIET_NS: i64 = 5_000_000;
+
+/// Distance between the process numbers of two jobs: 2^64 divided by the golden ratio, which spreads any number of
+/// consecutive jobs evenly (Knuth, TAOCP 6.4).
+const PID_STRIDE: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Becomes the launcher if this process was started as one, and then does not return. Programs must call this
 /// at the start of `main`, before they create threads.
@@ -218,7 +223,8 @@ struct Launcher {
     groups: LauncherCgroups,
     has_foreign_owner: bool,
     filter: JobFilter,
-    files_bytes: u64,
+    /// See [`InitContext::pid_position`]. It begins at random, so that machines differ as well.
+    pid_position: u64,
     /// Number of init processes to create ahead.
     ready: usize,
     warm: Vec<WarmProcess>,
@@ -255,7 +261,7 @@ impl Launcher {
             groups,
             has_foreign_owner,
             filter,
-            files_bytes: config.files_bytes,
+            pid_position: RandomState::new().hash_one(()),
             ready: config.ready.min(READY_MAX) as usize,
             warm: Vec::new(),
             running: BTreeMap::new(),
@@ -294,7 +300,7 @@ impl Launcher {
                         group: &group,
                         filter: &self.filter,
                         single: &self.single,
-                        files_bytes: self.files_bytes,
+                        pid_position: self.pid_position,
                     },
                 );
             }
@@ -406,6 +412,7 @@ impl Launcher {
     /// Creates an init process.
     fn make(&mut self) -> Result<SpawnedInit, StepError> {
         self.jobs += 1;
+        self.pid_position = self.pid_position.wrapping_add(PID_STRIDE);
         let group = self.idle_groups.pop().unwrap_or_else(|| self.groups.job(self.jobs));
         let cloned = self.network().step("create a network namespace").and_then(|network| {
             let cloned = process::clone(NAMESPACES, &self.single).step("create a process")?;

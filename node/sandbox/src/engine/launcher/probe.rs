@@ -169,7 +169,7 @@ pub(super) fn build_sandbox(
 ) -> Result<JobNetwork, StepError> {
     let network = JobNetwork::make(single).step("create a network namespace")?;
     process::try_in_child(NAMESPACES_OF_JOBS, single, || {
-        rootfs::begin(1 << 20)?;
+        rootfs::begin()?;
         rootfs::build_empty()?;
         filter.install().map_err(|_| Errno::NOSYS).step("filter system calls")
     })?;

@@ -97,7 +97,6 @@ impl MappedLauncher {
             let Some(pid) = process::fork(&self.0).step("create the program's process")? else {
                 let confine = || {
                     rustix::process::setpgid(None, None).step("create a process group")?;
-                    set_limit(Resource::Fsize, spec.files_bytes, spec.files_bytes)?;
                     set_limit(Resource::Nofile, 1024, 65_536)
                 };
                 program.start_or_exit(&streams, confine, |path, words, variables| {

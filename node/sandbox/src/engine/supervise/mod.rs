@@ -391,8 +391,8 @@ impl Running {
     /// Records the end of a job whose init process was killed before it could report.
     fn record_kill(&mut self, out_of_memory: OomCause) {
         let status = Signal::KILL.as_raw();
-        let exit =
-            ProgramExit { status, out_of_memory, cpu_time: Span::ZERO, memory_peak_bytes: 0 };
+        let (limit, cpu_time) = (None, Span::ZERO);
+        let exit = ProgramExit { status, out_of_memory, limit, cpu_time, memory_peak_bytes: 0 };
         let run_time = self.run_time();
         self.program_exit.get_or_insert((exit, run_time));
         if let Some((exit, _)) = &mut self.program_exit
@@ -476,6 +476,9 @@ impl Running {
             (OomCause::BelowItsBound, Some(bytes)) => {
                 return Err(EngineError::NodeOutOfMemory(bytes));
             }
+        }
+        if let Some(limit) = &program_exit.limit {
+            return Err(EngineError::Limit(limit.clone()));
         }
         if let Some(excess) = self.excess {
             return Ok(Exit::TooLarge(excess));
