@@ -208,6 +208,7 @@ pub(crate) enum Command {
     /// Run a test suite on all cores of the mesh, without the tests that have passed with the same inputs
     ///
     /// mesh learns which files the tests look at. After an edit, only those that looked at a changed file run again.
+    /// A pass lasts a day at most. A file of pytest runs as a whole.
     /// The first word may name the kind of suite, which mesh otherwise finds by itself: ctest (build directories of
     /// CMake), gtest (programs with GoogleTest), libtest (Cargo packages, or their test programs), pytest, or lines
     /// (files with one shell command on each line).

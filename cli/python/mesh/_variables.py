@@ -41,13 +41,16 @@ def watch(report: Callable[[str], object], report_any: Callable[[], object] | No
     """
     kind: Any = type(os.environ)
     get, iterate, show, frame_at = kind.__getitem__, kind.__iter__, kind.__repr__, sys._getframe
+    delete, count = kind.__delitem__, kind.__len__
     reported: set[str] = set()
 
     def note(name: str, frame: Any) -> None:
         if name in reported:
             return
         reader = _reader(frame)
-        is_runner = str(reader.f_globals.get("__name__")).startswith(RUNNERS)
+        module = str(reader.f_globals.get("__name__"))
+        # `monkeypatch` reads on behalf of a test.
+        is_runner = module.partition(".")[0] in RUNNERS and module != "_pytest.monkeypatch"
         is_import = reader.f_code.co_name == "<module>" and "/site" in reader.f_code.co_filename
         if not (is_runner and not name.startswith("PYTEST_")) and not (name == ALL and is_import):
             reported.add(name)
@@ -76,7 +79,18 @@ def watch(report: Callable[[str], object], report_any: Callable[[], object] | No
         note_all(frame_at(1))
         return show(self)
 
+    def watched_delete(self: Any, key: Any) -> None:
+        if report_any or self.encodekey(key) not in self._data:
+            note(os.fsdecode(key), frame_at(1))
+        delete(self, key)
+
+    def watched_count(self: Any) -> Any:
+        if report_any:
+            report_any()
+        return count(self)
+
     kind.__getitem__, kind.__iter__, kind.__repr__ = watched_get, watched_iterate, watched_show
+    kind.__delitem__, kind.__len__ = watched_delete, watched_count
 
 
 def report_to_recorder() -> None:

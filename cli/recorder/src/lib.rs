@@ -42,6 +42,7 @@ pub use formats::marks::SECTION_MARK;
 #[doc(hidden)]
 pub use mesh_watch::packet::has_socket_pairs;
 pub use model::action::{Action, ActionEnd, ActionImage, ActionOutput};
+pub use model::age::RunDate;
 pub use model::block::InputBlock;
 pub use model::command::RecordedCommand;
 pub use model::fact::{Evidence, HostDependency};

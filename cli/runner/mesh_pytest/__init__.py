@@ -1,9 +1,9 @@
 """The driver with which `mesh test` runs pytest: python -c DRIVER MARK SEAT COUNT [FILE NAME]… ARGUMENT…
 
-With a COUNT of 0, it lists the tests. Otherwise, it collects all of them, and runs those with a NAME. An empty FILE is
-the previous one, and so is `+`, for a test that is tied to the previous one, and `|`, for the first test of another
-lane. Lanes run at the same time. SEAT has the number of each lane among all that run at once, their maximum, the id of
-the run, and the seconds after which a lane leaves its other tests to further commands.
+With a COUNT of 0, it lists the tests. Otherwise, it collects all of them, and runs those with a NAME. An empty NAME
+stands for all tests of its FILE, and an empty FILE for the previous one. SEAT has the number of this command among all
+that run at once, their maximum, the id of the run, the seconds after which it leaves its other files to further
+commands, and the time limit of each test in seconds, or 0.
 
 | in place of MARK | effect |
 |---|---|

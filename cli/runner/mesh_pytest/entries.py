@@ -4,12 +4,21 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from functools import partial
 from operator import itemgetter
 from types import CodeType
 from typing import Any, Protocol
 
+from .inputs import frame_at
+
 #: A number of `sys.monitoring` that neither Python nor Hypothesis reserves.
 TOOL = 4
+
+#: Audit events that install a callback. While one runs, Python 3.12 and newer send no events.
+CALLBACKS = ("sys.settrace", "sys.setprofile", "sys.addaudithook", "sys.monitoring.register_callback")
+
+#: Packages whose callbacks run no code of the project.
+HARMLESS = (__package__, "coverage", "doctest")
 
 #: Range of the addresses of a process.
 LOWEST, HIGHEST = 1 << 12, 1 << 57
@@ -26,12 +35,19 @@ class Entries(Protocol):
 class Monitor:
     """Uses the events of Python 3.12 and newer. Each function reports once."""
 
-    def __init__(self, monitoring: Any) -> None:
-        self.monitoring = monitoring
+    def __init__(self, monitoring: Any, on_blindness: Callable[[], None]) -> None:
+        self.monitoring, self.on_blindness = monitoring, on_blindness
         self.codes: list[CodeType] = []
         self.entered: list[CodeType] = []
         monitoring.use_tool_id(TOOL, "mesh")
         monitoring.register_callback(TOOL, monitoring.events.PY_START, self.on_start)
+        # The hook is `getattr`, so that all other audit events, such as each call of `id`, run no code in Python.
+        events = type("Events", (), dict.fromkeys(CALLBACKS, property(lambda _: self.on_callback(frame_at().f_back))))
+        sys.addaudithook(partial(getattr, events()))
+
+    def on_callback(self, caller: Any) -> None:
+        if not caller or str(caller.f_globals.get("__name__")).partition(".")[0] not in HARMLESS:
+            self.on_blindness()
 
     def on_start(self, code: CodeType, _: int) -> object:
         self.entered.append(code)
@@ -86,11 +102,11 @@ class Counters:
         return entered
 
 
-def watch_entries() -> Entries | None:
-    """Returns the way of this interpreter, if it has one."""
+def watch_entries(on_blindness: Callable[[], None]) -> Entries | None:
+    """Returns the way of this interpreter, if it has one. It calls `on_blindness` if it may miss an entry."""
     if sys.implementation.name != "cpython":
         return None
     try:
-        return Monitor(vars(sys)["monitoring"]) if hasattr(sys, "monitoring") else Counters()
+        return Monitor(vars(sys)["monitoring"], on_blindness) if hasattr(sys, "monitoring") else Counters()
     except (ImportError, OverflowError, ValueError):
         return None

@@ -1,15 +1,13 @@
-"""Lists the tests, and finds those that only run together."""
+"""Lists the tests, and finds the reasons why one session has to run all of them."""
 
 from __future__ import annotations
 
-import dis
 import os
 import sys
 import warnings
 from collections.abc import Iterator
 from importlib.util import source_hash
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -19,6 +17,8 @@ from .parts import Part
 from .reach import Reach
 from .session import Session
 
+GROUP = "xdist_group"
+
 
 class Lister(Session):
     def __init__(self, reach: Reach) -> None:
@@ -26,7 +26,7 @@ class Lister(Session):
         #: Each conftest.py and each file with a collector.
         self.collected: set[str] = set()
 
-    def list(self, arguments: list[str]) -> int:
+    def run(self, arguments: list[str]) -> int:
         # Rewriting the assertions takes most of the time, and is only of use if the result is kept.
         return self.main([*arguments, "--collect-only", "-qq", *["--assert=plain"] * sys.dont_write_bytecode])
 
@@ -100,50 +100,34 @@ class Lister(Session):
             emit("mergeable")
         # No test runs, so it would take all snapshots for unused ones, and may delete them.
         self.config.pluginmanager.set_blocked("syrupy")
-        shared = {owner for item in session.items for owner in fixture_owners(item)}
+        emit("failures_max", self.config.getoption("maxfail") or None)
         self.collected.update(
             it for it, _ in self.config.pluginmanager.list_name_plugin() if it.endswith("conftest.py")
         )
         # A test is another one if other files are imported with it.
         names = sorted(it.removeprefix(f"{self.config.rootpath}/") for it in self.collected)
         company = source_hash(ascii(names).encode()).hex()
-        previous: set[object] = set()
-        previous_path = None
+        # The parameters of a session's fixture, or a plugin, may have mixed the files.
+        files: dict[Path, list[pytest.Item]] = {}
         for item in session.items:
-            owners = shared.intersection(item.listchain())
-            groups = [
-                f"xdist_group {(mark.args or [mark.kwargs.get('name')])[0]}"
-                for mark in item.iter_markers("xdist_group")
-            ]
-            if groups or self.division in ("loadfile", "loadscope"):
-                owners.add(self.division == "loadscope" and item.getparent(pytest.Class) or file_of(item))
-            file = None if item.path == previous_path else f"{item.path}\n{company}"
-            locks = ["pytest"] * self.is_serial + groups
-            emit("test", {"name": item.nodeid, "file": file, "is_tied": bool(owners & previous), "locks": locks})
-            previous, previous_path = owners, item.path
+            files.setdefault(item.path, []).append(item)
+        for path, items in files.items():
+            self.reach.dates.begin_file(str(path))
+            for item in items:
+                groups = (f"xdist_group {(it.args or [it.kwargs.get('name')])[0]}" for it in item.iter_markers(GROUP))
+                test = {"name": item.nodeid, "locks": [*["pytest"] * self.is_serial, *groups]}
+                place = {"file": f"{path}\n{company}", "count": len(items)} if item is items[0] else {"is_tied": True}
+                emit("test", {**test, **place, "is_marked": is_marked(item)})
 
 
-def file_of(item: pytest.Item) -> object:
-    return next((it for it in reversed(item.listchain()) if isinstance(it, pytest.File)), None)
-
-
-def may_use_request(function: object) -> bool:
-    """Returns false for a fixture that takes `request`, and never mentions it."""
-    code: Any = getattr(function, "__code__", None)
-    is_plain = code and "request" in code.co_varnames and "locals" not in code.co_names
-    return not is_plain or any("request" in step.argrepr for step in dis.get_instructions(code))
-
-
-def fixture_owners(item: pytest.Item) -> Iterator[object]:
-    """Yields the class or the file of a test if its fixtures may live longer than the test."""
-    info = getattr(item, "_fixtureinfo", None)
-    fixtures = [fixture for *_, fixture in getattr(info, "name2fixturedefs", {}).values()]
-    own = (it for it in fixtures if not str(getattr(it.func, "__module__", "")).startswith("_pytest."))
-    # In a team, one test that depends on its path would otherwise make all of its file run.
-    own = (it for it in own if "MESH_PROJECT_ROOT" not in os.environ or may_use_request(it.func))
-    # `request.getfixturevalue` gives any fixture.
-    if info and any("request" in user.argnames for user in [info, *own]):
-        yield file_of(item)
-    for fixture in fixtures:
-        if fixture.scope != "function" and fixture.argname not in ("tmp_path_factory", "pytestconfig"):
-            yield fixture.scope == "class" and item.getparent(pytest.Class) or file_of(item)
+def is_marked(item: pytest.Item) -> bool:
+    """Returns true if the marks of a test skip it on this machine, or allow it any outcome."""
+    skipping = sys.modules["_pytest.skipping"]
+    try:
+        if skipping.evaluate_skip_marks(item):
+            return True
+        expected = skipping.evaluate_xfail_marks(item)
+    except (Exception, pytest.fail.Exception):
+        # The run of the test reports the error.
+        return False
+    return bool(expected and not expected.strict and not expected.raises)

@@ -37,6 +37,9 @@ SESSION_OPTIONS = {
     "continue_on_collection_errors": "with --continue-on-collection-errors, only pytest knows all errors",
 }
 
+#: Limits of pytest and its plugins for the sum of all tests. Each is an option, a key of the configuration, or both.
+SESSION_LIMITS = ("max_warnings", "session_timeout", "max_suite_reruns")
+
 #: Names by which a hook tells the controller of pytest-xdist from its workers.
 ROLE_NAMES = {
     "workerinput",
@@ -59,11 +62,21 @@ def report_of(session: pytest.Session, options: dict[str, Any]) -> str | None:
     return "syrupy looks for unused snapshots" if has_snapshots(session) else None
 
 
+def is_set(config: pytest.Config, name: str) -> bool:
+    if config.getoption(name, None) is not None:
+        return True
+    try:
+        return config.getini(name) not in (None, "")
+    except ValueError:
+        return False
+
+
 def reasons_for_one_piece(session: pytest.Session, has_workers: bool, has_junit: bool) -> Iterator[str]:
     """Yields the reasons why only one session for all tests gives the reports and verdicts of pytest itself."""
     config = session.config
     options, manager = vars(config.option), config.pluginmanager
     yield from (reason for option, reason in SESSION_OPTIONS.items() if options.get(option))
+    yield from (f"{it} is a limit for all of them" for it in SESSION_LIMITS if is_set(config, it))
     if manager.has_plugin("logging") and config.getini("log_file"):
         yield "log_file asks for a report"
     if options.get("lf") and options.get("last_failed_no_failures") == "none":

@@ -1,4 +1,4 @@
-"""Tells mesh which code of the project a process has used, and in which *step*: a test, or several that are tied.
+"""Tells mesh which code of the project a process has used.
 
 mesh takes every read of a source for a use of all its text, unless this module announces it as an import, and then
 reports the fingerprints of `outline`. So whatever is not followed here makes more tests run, never fewer.
@@ -13,6 +13,7 @@ from importlib.machinery import SourceFileLoader
 from types import CodeType
 from typing import Any
 
+from .dates import Dates
 from .entries import watch_entries
 from .inputs import Loading, is_of_installation, look_at, status_of
 from .inspection import watch_inspection
@@ -34,17 +35,17 @@ class Reach:
         self.codes: dict[int, tuple[CodeType, Position, bool, str]] = {}
         self.modules: dict[str, list[CodeType]] = {}
         self.inodes: dict[int, str] = {}
-        #: The first step that has used the body (false) or the lines (true) of the code with an id.
-        self.steps: dict[tuple[int, bool], int] = {}
-        #: The same for whole files.
-        self.whole: dict[str, int] = {}
+        #: The ids of the code whose body (false) or lines (true) were used, in the order of their first uses.
+        self.uses: dict[tuple[int, bool], None] = {}
+        #: Files that count as a whole.
+        self.whole: set[str] = set()
         self.lines: set[tuple[str, int]] = set()
         self.actions: dict[int, list[Callable[[], None]]] = {}
-        self.step = self.reported = 0
+        self.reported = 0
         #: True while the driver copies its process.
         self.is_copying = False
         with Loading():
-            self.entries = watch_entries()
+            self.dates, self.entries = Dates(), watch_entries(self.use_all)
         if self.entries:
             watch_inspection(self.codes, self)
             os.register_at_fork(before=lambda: None if self.is_copying else self.use_all())
@@ -78,19 +79,19 @@ class Reach:
             with Loading():
                 result = read()
         except BaseException:
-            self.whole.setdefault(file, self.step)
+            self.whole.add(file)
             raise
         if module := result[-1] if isinstance(result, tuple) else result:
             found = list(walk(module))
             self.codes.update((id(code), (code, position, is_rewritten, file)) for code, position in found)
             self.modules.setdefault(file, []).extend(code for code, _ in found)
             self.entries.add([code for code, _ in found])
-            self.steps[id(module), False] = self.step
+            self.uses.setdefault((id(module), False))
         return result
 
     def when_entered(self, code: CodeType, action: Callable[[], None]) -> None:
         """Calls `action` before the report that has this code; at once, if it is not followed."""
-        if id(code) in self.codes and (id(code), False) not in self.steps:
+        if id(code) in self.codes and (id(code), False) not in self.uses:
             self.actions.setdefault(id(code), []).append(action)
         else:
             action()
@@ -98,11 +99,11 @@ class Reach:
     def use_body(self, code: CodeType) -> None:
         # A copy of it would run unseen, and so would those of the functions in it.
         for inner, _ in walk(code):
-            self.steps.setdefault((id(inner), False), self.step)
+            self.uses.setdefault((id(inner), False))
 
     def use_lines(self, code: CodeType) -> None:
         if id(code) in self.codes:
-            self.steps.setdefault((id(code), True), self.step)
+            self.uses.setdefault((id(code), True))
 
     def use_line(self, file: str, line: int) -> None:
         if (file, line) not in self.lines:
@@ -113,7 +114,7 @@ class Reach:
 
     def use_size(self, inode: int) -> None:
         if inode in self.inodes:
-            self.whole.setdefault(self.inodes[inode], self.step)
+            self.whole.add(self.inodes[inode])
 
     def use_all(self) -> None:
         """Makes all sources count as a whole in this section, such as for a copy that a test makes of its process."""
@@ -122,29 +123,31 @@ class Reach:
             for action in self.actions.popitem()[1]:
                 action()
 
-    def begin(self, step: int) -> None:
-        """Ends the current step. All tests of the section depend on step 0."""
+    def end_collection(self) -> None:
+        self.dates.end_collection({name for code, *_ in list(self.codes.values()) for name in code.co_names})
+
+    def new_uses(self) -> list[tuple[int, bool]]:
+        """Returns the uses since the last report."""
         for code in self.entries.take() if self.entries else ():
             if id(code) in self.codes:
-                self.steps.setdefault((id(code), False), self.step)
-        self.step = step
+                self.uses.setdefault((id(code), False))
+        return list(self.uses)[self.reported :]
 
     def use_entered_lines(self, of_modules: bool) -> None:
         """Adds the lines of the functions that the next report has, and with `of_modules`, of its other code too."""
-        self.begin(0)
-        for key, _ in list(self.steps)[self.reported :]:
+        for key, _ in self.new_uses():
             if of_modules or is_function(self.codes[key][0]):
                 self.use_lines(self.codes[key][0])
 
     def report(self) -> None:
         """Reports all uses since the last report, at the end of a section."""
-        self.begin(0)
-        uses = list(self.steps.items())[self.reported :]
+        uses = self.new_uses()
         self.reported += len(uses)
-        files = {file: [f"{WHOLE}:{step}"] for file, step in list(self.whole.items())}
-        for (key, of_lines), step in uses:
+        files = {file: [str(WHOLE)] for file in list(self.whole)}
+        for key, of_lines in uses:
             code, position, is_rewritten, file = self.codes[key]
-            files.setdefault(file, []).append(f"{fingerprint(code, position, is_rewritten, of_lines):x}:{step}")
+            files.setdefault(file, []).append(f"{fingerprint(code, position, is_rewritten, of_lines):x}")
+            self.dates.search(code)
             for action in () if of_lines else self.actions.pop(key, ()):
                 action()
         for file, words in files.items():

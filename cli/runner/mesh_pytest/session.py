@@ -35,7 +35,7 @@ class Session:
         self.scratch = tempfile.mkdtemp(prefix="mesh-pytest-")
         self.warnings: set[str] = set()
 
-    def main(self, arguments: list[str]) -> int:
+    def main(self, arguments: list[str], *more: object) -> int:
         if search := getattr(importlib.metadata, "FastPath", None):
 
             def children(own: Any) -> object:
@@ -49,7 +49,7 @@ class Session:
         vars(importlib.import_module("_pytest.warnings"))["warning_record_to_str"] = lambda it: str(it.message)
         owner, scratch = os.getpid(), self.scratch
         try:
-            return self.finish(int(pytest.main([*arguments, "-q", "-o", f"cache_dir={scratch}/cache"], [self])))
+            return self.finish(int(pytest.main([*arguments, "-q", "-o", f"cache_dir={scratch}/cache"], [self, *more])))
         finally:
             if os.getpid() == owner:
                 shutil.rmtree(scratch, ignore_errors=True)
@@ -131,7 +131,6 @@ class Session:
         # The usual directories are shared with other runs, which would change the inputs of this one.
         config.option.basetemp = os.path.join(self.scratch, "tmp")
         self.is_serial = getattr(config.option, "numprocesses", None) in (0, 1)
-        self.division = getattr(config.option, "dist", "no")
         if hasattr(config.option, "numprocesses"):
             config.option.numprocesses = 0
         yield
@@ -140,7 +139,8 @@ class Session:
         self.config, self.has_workers = config, has_workers(config)
 
     @pytest.hookimpl(hookwrapper=True)
-    def pytest_make_collect_report(self) -> Iterator[None]:
+    def pytest_make_collect_report(self, collector: pytest.Collector) -> Iterator[None]:
+        self.reach.dates.collected = str(collector.path)
         usual = gc.get_threshold()
         gc.set_threshold(*WHILE_COLLECTING)
         yield
@@ -150,4 +150,5 @@ class Session:
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection_modifyitems(self) -> None:
         self.patch.undo()
+        self.reach.end_collection()
         hypothesis.adapt(self.scratch)

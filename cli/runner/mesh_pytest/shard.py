@@ -1,7 +1,7 @@
 """Runs some tests after collecting all, as a worker of pytest-xdist does.
 
-Each file runs in a copy of the process, so that it does not depend on what the tests of other files have used.
-If the process cannot be copied, it runs all files itself.
+Each file runs in a copy of the process, so that it finds nothing that the tests of other files have left.
+If the process cannot be copied, it runs the first file, and leaves the others to further commands.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ import random
 import shutil
 import sys
 import warnings
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from posix import times  # Tests replace the clocks of the module `time`.
 from typing import Any
@@ -20,18 +19,14 @@ from typing import Any
 import pytest
 
 from . import hypothesis
+from .choice import chosen
 from .copies import Belongings, end_with, finish_threads_and_handlers
 from .events import EVENTS, emit, emit_end, flush
 from .inputs import look_at
+from .limit import limits
 from .parts import Part
 from .reach import Reach
 from .session import Session
-
-#: Minimum number of tests that a command leaves to others. Fewer are not worth more starts.
-RETURNED_MIN = 8
-
-#: Seconds for the fixtures of a session above which further files share them, and so one process.
-FIXTURES_S_MAX = 0.5
 
 #: Maximum number of copies. The report of another member has at most 1000 sections.
 COPIES_MAX = 900
@@ -40,37 +35,20 @@ COPIES_MAX = 900
 HAS_FAILURES = 99
 
 
-def function_of(name: str) -> tuple[str, str]:
-    """Returns the id of a test without its parameters."""
-    file, _, rest = name.partition("::")
-    return file, rest.partition("[")[0]
-
-
 class Shard(Session):
     def __init__(self, reach: Reach, mark: str, seat: str, pairs: Sequence[str]) -> None:
         super().__init__(reach)
-        numbers, width, run, seconds = seat.split()
-        # For each name, whether it is tied to the previous one.
-        lanes: list[dict[str, bool]] = [{}]
-        for file, name in zip(pairs[::2], pairs[1::2]):
-            lanes += [{}] * (file == "|")
-            lanes[-1][name] = file == "+"
-        self.mark, self.lanes, self.patience = mark, list(zip(numbers.split(","), lanes)), float(seconds)
-        self.worker = {"workercount": int(width), "testrunuid": run, "mainargv": sys.argv}
-        needs_copies = sum(it not in ("", "+") for it in pairs[::2]) > 1
-        self.belongings = Belongings(self.scratch) if needs_copies else None
+        number, width, run, patience, limit = seat.split()
+        self.mark, self.pairs, self.patience, self.limit = mark, pairs, float(patience), float(limit)
+        self.worker = {"workerid": f"gw{number}", "workercount": int(width), "testrunuid": run, "mainargv": sys.argv}
+        self.belongings = Belongings(self.scratch) if sum(map(bool, pairs[::2])) > 1 else None
         self.reports: list[pytest.TestReport] = []
-        # By function: the tests that it no longer has, the reports of their stand-ins, and the number of those to come.
-        self.renamed: dict[tuple[str, str], list[str]] = {}
-        self.stand_ins: dict[tuple[str, str], list[pytest.TestReport]] = {}
-        self.awaited: Counter[tuple[str, str]] = Counter()
-        self.has_begun = self.has_failed = self.has_files = self.is_copy = self.ends_quickly = False
-        self.fixtures_s, self.began, self.left = 0.0, 0.0, 0
+        self.has_begun = self.has_failed = self.is_copy = self.ends_quickly = False
 
     def run(self, arguments: list[str]) -> int:
         # The listing has compiled the modules.
         sys.dont_write_bytecode = True
-        return self.main(arguments)
+        return self.main(arguments, *limits(self.limit))
 
     def finish(self, status: int) -> int:
         if not self.has_begun:
@@ -81,8 +59,6 @@ class Shard(Session):
         if self.part.has_lines:
             self.reach.use_entered_lines(of_modules=True)
         self.reach.report()
-        if self.is_copy and self.fixtures_s > FIXTURES_S_MAX:
-            os.makedirs(f"{self.scratch}/dear", exist_ok=True)
         if self.is_copy and self.has_failed and status == 1 and not self.config.getoption("maxfail"):
             status = HAS_FAILURES
         if self.ends_quickly:
@@ -93,8 +69,6 @@ class Shard(Session):
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_load_initial_conftests(self, early_config: pytest.Config) -> Iterator[None]:
         self.begin(early_config)
-        number, self.names = self.fork_for_each_lane() if self.lanes[1:] else self.lanes[0]
-        self.worker["workerid"] = f"gw{number}"
         if self.has_workers:
             variables = {"WORKER": "workerid", "WORKER_COUNT": "workercount", "TESTRUNUID": "testrunuid"}
             os.environ.update({f"PYTEST_XDIST_{name}": str(self.worker[key]) for name, key in variables.items()})
@@ -127,8 +101,7 @@ class Shard(Session):
         child = os.fork()
         self.reach.is_copying = False
         # Python seeds it in each copy, and a conftest.py may have chosen the seed.
-        if not self.lanes[1:]:
-            random.setstate(state)
+        random.setstate(state)
         return child
 
     def can_be_copied(self) -> bool:
@@ -137,71 +110,25 @@ class Shard(Session):
         self.belongings, self.reach.is_copying = None, False
         return answer
 
-    def fork_for_each_lane(self) -> tuple[str, dict[str, bool]]:
-        """Returns a lane in each new process. This one prints the output of those that succeed, and ends."""
-        self.reach.report()
-        look_at(self.mark, 0)
-        children = []
-        # mesh runs a lane without output again, by itself.
-        for at, lane in enumerate(self.lanes if self.can_be_copied() else ()):
-            os.mkdir(scratch := f"{self.scratch}/{at}")
-            if not (child := self.fork()):
-                with open(f"{scratch}.out", "ab") as output:
-                    for stream in 1, 2, EVENTS.fileno():
-                        os.dup2(output.fileno(), stream, inheritable=stream < 3)
-                self.scratch = scratch
-                return lane
-            children.append(child)
-        for at, child in enumerate(children):
-            if not os.waitpid(child, 0)[1]:
-                emit("lane", at)
-                with open(f"{self.scratch}/{at}.out", "rb") as printed:
-                    shutil.copyfileobj(printed, EVENTS.buffer)
-                flush()
-        shutil.rmtree(self.scratch, ignore_errors=True)
-        os._exit(0)
-
-    def select(self, items: list[pytest.Item]) -> list[pytest.Item]:
-        # A parameter may have the time in its id. All other cases of its function then stand for that test.
-        found = {item.nodeid for item in items}
-        for name in self.names:
-            if name not in found:
-                self.renamed.setdefault(function_of(name), []).append(name)
-        items = [it for it in items if it.nodeid in self.names or function_of(it.nodeid) in self.renamed]
-        self.awaited.update(function_of(it.nodeid) for it in items if it.nodeid not in self.names)
-        if not items:
-            EVENTS.write("mesh: the file no longer has these tests; ")
-            EVENTS.write("the names of their functions must be the same in every process\n")
-        return items
-
-    def should_return(self) -> bool:
-        """Returns true if the tests that have not begun are better run by further commands."""
-        return self.left >= RETURNED_MIN and times().elapsed > self.began + self.patience
-
     def begin_section(self) -> None:
-        if not self.lanes[1:]:
-            look_at(self.mark, 0)
+        look_at(self.mark, 0)
         emit("file")
 
-    def fork_for_each_file(self, items: list[pytest.Item]) -> list[pytest.Item]:
+    def fork_for_each(self, files: list[list[pytest.Item]]) -> list[pytest.Item]:
         """Returns the tests of a file in each new process, one after the other. This one ends."""
-        files: dict[object, list[pytest.Item]] = {}
-        for item in items:
-            files.setdefault(item.path, []).append(item)
-        groups, status = list(files.values()), 0
-        for at, group in enumerate(groups):
-            is_last = at in (len(groups) - 1, COPIES_MAX) or look_at(f"{self.scratch}/dear", 0)
+        status, deadline = 0, times().elapsed + self.patience
+        for items in files:
             self.begin_section()
             if not (child := self.fork()):
                 # The last one shows whether the modules can be destroyed, as the end of a plain session does.
-                self.is_copy, self.ends_quickly = True, not is_last
-                return [it for rest in groups[at:] for it in rest] if is_last else group
+                self.is_copy, self.ends_quickly = True, items is not files[-1]
+                return items
             end = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-            status, self.left = 1 if end == HAS_FAILURES else end or status, self.left - len(group)
+            status = 1 if end == HAS_FAILURES else end or status
             if end not in (0, HAS_FAILURES):
                 emit("aborted")
                 break
-            if is_last or self.should_return():
+            if times().elapsed > deadline:
                 break
             shutil.rmtree(f"{self.scratch}/cache", ignore_errors=True)
         shutil.rmtree(self.scratch, ignore_errors=True)
@@ -212,18 +139,25 @@ class Shard(Session):
         # After an error of the collection, pytest itself ends the session.
         if session.testsfailed:
             return None
-        items = self.select(session.items)
+        files: dict[object, list[pytest.Item]] = {}
+        for item in chosen(session.items, self.pairs):
+            files.setdefault(item.path, []).append(item)
+        if not files:
+            EVENTS.write("mesh: the file no longer has these tests; ")
+            EVENTS.write("the names of their functions must be the same in every process\n")
+            return True
         self.part.begin(session)
         if self.part.has_lines:
             self.reach.use_entered_lines(of_modules=False)
         is_copied = self.can_be_copied()
         self.reach.report()
-        self.left, self.began, self.has_begun = len(items), times().elapsed, True
+        self.has_begun = True
         if is_copied:
-            items = self.fork_for_each_file(items)
+            items = self.fork_for_each(list(files.values())[:COPIES_MAX])
         else:
+            items = next(iter(files.values()))
             self.begin_section()
-        self.has_files = len({it.path for it in items}) > 1
+        self.reach.dates.begin_file(str(items[0].path))
         terminal: Any = self.config.pluginmanager.getplugin("terminalreporter")
         self.wanted = getattr(terminal, "reportchars", "")
         logging = self.config.pluginmanager.getplugin("logging-plugin")
@@ -233,44 +167,22 @@ class Shard(Session):
             self.run_tests(session, items)
         finally:
             self.patch.undo()
-            self.reach.begin(0)
             vars(self.config).pop("workerinput", None)
             self.part.end(self.config)
         return True
 
     def run_tests(self, session: pytest.Session, items: list[pytest.Item]) -> None:
-        for at, (item, following) in enumerate(zip(items, [*items[1:], None])):
-            # A part describes all tests of its process, so that they only hold together.
-            if not self.names.get(item.nodeid) and not self.part.is_wanted:
-                self.reach.begin(at + 1)
-                emit("step", at + 1)
+        for item, following in zip(items, [*items[1:], None]):
             if self.part.has_lines and (code := getattr(getattr(item, "function", None), "__code__", None)):
                 self.reach.use_lines(code)
             if hypothesis.is_seeded(item):
                 self.reach.use_all()
-            self.left -= 1
-            if following and not self.names.get(following.nodeid) and not self.renamed and self.should_return():
-                following = None
             self.warnings.clear()
             self.config.hook.pytest_runtest_protocol(item=item, nextitem=following)
             if session.shouldfail:
                 raise session.Failed(session.shouldfail)
             if session.shouldstop:
                 raise session.Interrupted(session.shouldstop)
-            if not following:
-                return
-
-    @pytest.hookimpl(hookwrapper=True)
-    def pytest_fixture_setup(self, fixturedef: Any) -> Iterator[None]:
-        began = times().elapsed if fixturedef.scope == "session" else None
-        yield
-        self.fixtures_s += times().elapsed - began if began else 0
-
-    @pytest.hookimpl(tryfirst=True)
-    def pytest_runtest_teardown(self, item: pytest.Item, nextitem: pytest.Item | None) -> None:
-        # The fixtures that end here may be those of other files.
-        if self.has_files and (not nextitem or nextitem.path.parent != item.path.parent):
-            self.reach.begin(0)
 
     def pytest_warning_recorded(self, warning_message: warnings.WarningMessage) -> None:
         # The listing has reported those of the collection.
@@ -279,20 +191,12 @@ class Shard(Session):
 
     def pytest_runtest_logstart(self, nodeid: str) -> None:
         self.reports = []
-        if nodeid in self.names:
-            emit("begin", nodeid)
+        emit("begin", nodeid)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         self.reports.append(report)
         self.has_failed |= report.failed
 
     def pytest_runtest_logfinish(self, nodeid: str) -> None:
-        if nodeid in self.names:
-            self.part.add(self.config, nodeid, self.reports)
-            return emit_end(self.reports, self.wanted)
-        function = function_of(nodeid)
-        self.stand_ins.setdefault(function, []).extend(self.reports)
-        self.awaited[function] -= 1
-        for name in () if self.awaited[function] else self.renamed[function]:
-            emit("begin", name)
-            emit_end(self.stand_ins[function])
+        self.part.add(self.config, nodeid, self.reports)
+        emit_end(self.reports, self.wanted)

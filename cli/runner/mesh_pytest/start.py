@@ -47,7 +47,7 @@ def prepare(mark: str, seat: str, count: str, *rest: str) -> Callable[[], int]:
 
         if mode == "--merge":
             return lambda: merge(arguments, value)
-        return lambda: run_in_one_piece(arguments, set(pairs[1::2]), float(value))
+        return lambda: run_in_one_piece(arguments, pairs, float(value))
 
     inputs.narrow_inputs()
     __import__(f"{__package__}.variables").variables.report_to_recorder()
@@ -63,7 +63,7 @@ def prepare(mark: str, seat: str, count: str, *rest: str) -> Callable[[], int]:
     if not pairs:
         from .listing import Lister
 
-        return lambda: Lister(reach).list(arguments)
+        return lambda: Lister(reach).run(arguments)
     from .shard import Shard
 
     return lambda: Shard(reach, mark, seat, pairs).run(arguments)

@@ -7,13 +7,13 @@ only for members that have the same. This file reports a tie by looking at a pat
 import dis
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import partial
 from os import access, fsdecode, fspath  # Tests may replace those of the module.
 from types import CodeType, FrameType
 from typing import Any, Optional
 
-from .outline import is_function
+from .outline import walk
 
 #: Functions whose results differ between members.
 FUNCTIONS = {
@@ -50,8 +50,8 @@ class Ties:
         os.path.expanduser = self.reporting(os.path.expanduser, "home")
         sys.addaudithook(self.audit)
 
-    def report(self, kind: str, test: str, code: CodeType, what: str) -> None:
-        access(f"/.mesh/team/{kind}\n{test}\n{code.co_filename.removeprefix(self.root + '/')} {what}", os.F_OK)
+    def report(self, kind: str, code: CodeType, what: str) -> None:
+        access(f"/.mesh/team/{kind}\n\n{code.co_filename.removeprefix(self.root + '/')} {what}", os.F_OK)
 
     def is_own(self, code: CodeType) -> bool:
         return code.co_filename.startswith((f"{self.root}/", "<doctest ")) and "/site-packages/" not in code.co_filename
@@ -79,33 +79,17 @@ class Ties:
             own += [frame] * self.is_own(frame.f_code)
             frame = frame.f_back
         if own and not (own[0] is caller and only_returns_there(caller)):
-            # "FILE::CLASS::FUNCTION[PARAMETERS] (PHASE)"
-            test = os.environ.get("PYTEST_CURRENT_TEST", "").partition("::")[2].rpartition(" (")[0]
-            test = "" if any(map(may_keep, own)) else test.partition("[")[0].rpartition("::")[2]
-            self.report(kind, test, own[0].f_code, f"calls {function}")
+            self.report(kind, own[0].f_code, f"calls {function}")
 
     def audit(self, event: str, arguments: tuple[Any, ...]) -> None:
         if event == "exec" and isinstance(arguments[0], CodeType) and self.is_own(arguments[0]):
             self.search(arguments[0])
 
     def search(self, module: CodeType) -> None:
-        """Reports the names in code that runs. Those in a test function that nothing else uses concern only it."""
-        functions = list(codes_in(module, ""))
-        used = {name for code, _ in functions if is_function(code) for name in code.co_names + code.co_varnames}
-        for code, outermost in functions:
-            is_test = outermost.startswith("test") and outermost not in used and "conftest" not in code.co_filename
+        """Reports the names in code that runs."""
+        for code, _ in walk(module):
             for name in sorted(self.names.keys() & names_in(code)):
-                scope = outermost if is_test else ""
-                self.when_entered(code, partial(self.report, self.names[name], scope, code, f"uses {name}"))
-
-
-def codes_in(code: CodeType, outermost: str) -> Iterator[tuple[CodeType, str]]:
-    """Yields some code and all that it defines, each with the name of the outermost function around it."""
-    outermost = outermost or code.co_name * is_function(code)
-    yield code, outermost
-    for inner in code.co_consts:
-        if isinstance(inner, CodeType):
-            yield from codes_in(inner, outermost)
+                self.when_entered(code, partial(self.report, self.names[name], code, f"uses {name}"))
 
 
 def names_in(code: CodeType) -> set[str]:
@@ -138,10 +122,3 @@ def only_returns_there(frame: FrameType) -> bool:
         return False
     uses = [at for at, it in enumerate(steps) if "LOAD_FAST" in it.opname and store.argval in it.argrepr.split(", ")]
     return all(steps[at - 1].argval == "chdir" and "CALL" in steps[at + 1].opname for at in uses)
-
-
-def may_keep(frame: FrameType) -> bool:
-    """Returns true if a call may keep its result for later tests: in a module, a global variable or a cache."""
-    code = frame.f_code
-    is_cached = hasattr(frame.f_globals.get(code.co_name), "cache_info")
-    return not is_function(code) or is_cached or dis.opmap["STORE_GLOBAL"] in code.co_code[::2]

@@ -2,34 +2,35 @@
 
 from __future__ import annotations
 
-import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import pytest
 
+from .choice import chosen
 from .events import emit, emit_end, shown
+from .limit import limits
 from .parts import replay
 
 
 class Observer:
     """Reports the tests of an ordinary session. With pytest-xdist, several run at the same time."""
 
-    def __init__(self, names: set[str], seconds: float) -> None:
-        self.names, self.seconds = names, seconds
+    def __init__(self, pairs: Sequence[str], seconds: float) -> None:
+        self.pairs, self.seconds = pairs, seconds
         self.reports: dict[str, list[pytest.TestReport]] = {}
 
     @pytest.hookimpl(hookwrapper=True)
     def pytest_cmdline_main(self, config: pytest.Config) -> Iterator[None]:
         # Other processes would not have this plugin.
-        if (self.names or self.seconds) and hasattr(config.option, "numprocesses"):
+        if (self.pairs or self.seconds) and hasattr(config.option, "numprocesses"):
             config.option.numprocesses = 0
         yield
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
-        if self.names:
-            items[:] = [item for item in items if item.nodeid in self.names]
+        if self.pairs:
+            items[:] = chosen(items, self.pairs)
 
     def pytest_collectreport(self, report: pytest.CollectReport) -> None:
         if report.failed:
@@ -37,16 +38,6 @@ class Observer:
 
     def pytest_runtest_logstart(self, nodeid: str) -> None:
         emit("begin", nodeid)
-
-    @pytest.hookimpl(hookwrapper=True)
-    def pytest_runtest_call(self) -> Iterator[None]:
-        if self.seconds:
-            usual = signal.signal(signal.SIGALRM, lambda *_: pytest.fail("mesh: timed out"))
-            signal.setitimer(signal.ITIMER_REAL, self.seconds)
-        yield
-        if self.seconds:
-            signal.setitimer(signal.ITIMER_REAL, 0)
-            signal.signal(signal.SIGALRM, usual or signal.SIG_DFL)
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         self.reports.setdefault(report.nodeid, []).append(report)
@@ -75,8 +66,8 @@ class Replayer:
         return None
 
 
-def run_in_one_piece(arguments: list[str], names: set[str], seconds: float) -> int:
-    return int(pytest.main(arguments, [Observer(names, seconds)]))
+def run_in_one_piece(arguments: list[str], pairs: Sequence[str], seconds: float) -> int:
+    return int(pytest.main(arguments, [Observer(pairs, seconds), *limits(seconds)]))
 
 
 def merge(arguments: list[str], path: str) -> int:

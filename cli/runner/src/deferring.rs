@@ -9,8 +9,8 @@ use mesh_protocol::name::OutputRef;
 use mesh_protocol::sched::offload::Need;
 use mesh_protocol::thunk::Thunk;
 use mesh_recorder::{
-    BuildError, ErrorKind, OnlyHere, Prediction, RecordOptions, RecordedEnd, RemoteResult, Use,
-    command_of, occurrence_of,
+    BuildError, ErrorKind, OnlyHere, Prediction, RecordOptions, RecordedEnd, RemoteResult, RunDate,
+    Use, command_of, occurrence_of,
 };
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +35,9 @@ pub struct Deferred {
     /// The thunk that the job has run.
     #[serde(skip)]
     pub thunk: Option<Arc<Thunk>>,
+    /// The date of the job.
+    #[serde(skip)]
+    pub date: RunDate,
     /// Its encoded variables, which no other member may store.
     #[serde(skip)]
     pub environment: Vec<u8>,
@@ -100,6 +103,7 @@ impl<T: Send + 'static> Runner<T> {
             written: written.map(|(path, _)| path.into()).collect(),
             result: None,
             thunk: None,
+            date: RunDate::default(),
             environment,
         })
     }

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use mesh_node::driver::Place;
-use mesh_protocol::sched::offload::{Input, Need, Offloader, Slots};
+use mesh_protocol::sched::offload::{Input, Need, Offloader};
 use mesh_recorder::{
     BuildError, ErrorKind, Footprint, RecordOptions, RecordedCommand, RecordedEnd, Recorder, Role,
 };
@@ -12,7 +12,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;
 
 use crate::command::OwnThread;
-use crate::{Attempts, Command, Items, Ran, Session, SessionOptions};
+use crate::{Attempts, Command, Items, Session, SessionOptions};
 
 /// Exit status that a shell reports for signal 0.
 const SIGNALLED: u8 = 128;
@@ -83,13 +83,10 @@ impl<T: Send + 'static> Runner<T> {
         })
     }
 
-    /// Adds a command. It starts as soon as there is room. A wide one that comes back ends without output.
+    /// Adds a command. It starts as soon as there is room.
     pub fn submit(&mut self, mut task: Task<T>, need: Need) {
         assert_ne!(task.options.role, Role::Single, "the output of a task is returned");
         task.options.has_footprint = self.session.offers_commands();
-        if let Need::Wide(cores) = need {
-            task.options.cores = u16::try_from(cores).ok();
-        }
         let Task { tag, command, options, items } = task;
         let recorder = self.recorder.clone();
         let done = self.session.submit(Command {
@@ -172,11 +169,6 @@ impl<T: Send + 'static> Runner<T> {
         self.session.board().query(Offloader::has_room)
     }
 
-    /// Returns the slots that [wide](Need::Wide) commands may fill now.
-    pub fn wide_room(&self) -> Option<Slots> {
-        self.session.board().query(Offloader::wide_room)
-    }
-
     /// Returns true if no command runs, and none will.
     pub fn is_idle(&self) -> bool {
         self.works.is_empty()
@@ -232,10 +224,10 @@ impl<T> Drop for Runner<T> {
 }
 
 impl<T> Finished<T> {
-    /// Frees the place of a command. Of those that were dropped, only a wide one has an end.
+    /// Frees the place of a command. One that was dropped has no end.
     fn of(tag: T, attempts: Attempts) -> Option<(Self, Place)> {
         let Attempts { command, options, end, place, started, time, mut turn, .. } = attempts;
-        let (end, member) = match end.or_else(|| options.cores.map(|_| Ok(Ran::default())))? {
+        let (end, member) = match end? {
             Ok((end, member)) => (Ok(end), member),
             Err(error) => (Err(error), None),
         };

@@ -3,7 +3,7 @@
 //! A job of thunks is a session inside its node, like a submitted job: it offers every thunk, and none comes back. A job
 //! of commands is a series like that of `mesh xargs`, which submits the next command when the machine has room for it.
 //!
-//! Not modelled: wide commands, results that do not hold on the user's host, and the time in which a session learns the
+//! Not modelled: results that do not hold on the user's host, and the time in which a session learns the
 //! cores of a worker.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -150,6 +150,21 @@ fn a_failure_refutes_an_earlier_pass_with_the_same_inputs() {
 }
 
 #[test]
+fn a_failure_on_another_member_refutes_its_earlier_pass() {
+    let members = TestMesh::on_loopback(2);
+    let list = "true\ngrep -q . list && test $(od -An -N1 -tu1 /dev/urandom) -lt 128\n";
+    let [alice, robert] = pair(&members, &[("list", list)]);
+    let has_failed = || alice.ran("--no-cache lines list").iter().any(|it| it.ends_with("failed"));
+    // The latest verdict that she publishes as a pass precedes a failure.
+    while has_failed() {
+        alice.mesh("forget .").ok();
+    }
+    while !has_failed() {}
+    let (ran, reasons) = robert.test("lines list");
+    assert!(ran.len() == 1 && reasons.contains("it has failed with these inputs"), "{reasons}");
+}
+
+#[test]
 fn a_member_at_another_path_reuses_commands_that_do_not_depend_on_it() {
     let members = TestMesh::on_loopback(2);
     let [alice, robert] = pair(&members, &[("in", "b\na\n")]);
@@ -328,23 +343,18 @@ fn an_ordinary_user_reuses_the_verdicts_of_root_after_that_has_left() {
     assert_eq!(robert.test("lines list").0["grep -q 1 data"], "failed");
 }
 
-const TESTS: &str = r#"
-import os, pathlib, pytest, lib
-@pytest.fixture
-def idle(request): pass
-def test_plain(idle): assert lib.one() == 1
-def test_returns(tmp_path):
-    before = os.getcwd()
-    os.chdir(tmp_path)
-    os.chdir(before)
-def test_cwd(): assert "alice" in os.getcwd()
-def test_resolve(): assert "alice" in str(pathlib.Path("x").resolve())
-def test_file(): assert "alice" in __file__
-def test_home(): assert "alice" in os.environ["HOME"]
-def test_search(): assert "alice" in os.getenv("PATH")
-def test_tilde(): assert "alice" in str(pathlib.Path.home())
-def test_rootdir(pytestconfig): assert "alice" in str(pytestconfig.rootpath)
-"#;
+/// Bodies of tests, each for a file of its own.
+const TESTS: [(&str, &str); 9] = [
+    ("plain", "assert lib.one() == 1"),
+    ("returns", "before = os.getcwd(); os.chdir(tmp_path); os.chdir(before)"),
+    ("cwd", "assert 'alice' in os.getcwd()"),
+    ("resolve", "assert 'alice' in str(pathlib.Path('x').resolve())"),
+    ("file", "assert 'alice' in __file__"),
+    ("home", "assert 'alice' in os.environ['HOME']"),
+    ("search", "assert 'alice' in os.getenv('PATH')"),
+    ("tilde", "assert 'alice' in str(pathlib.Path.home())"),
+    ("rootdir", "assert 'alice' in str(pytestconfig.rootpath)"),
+];
 
 #[test]
 fn pytest_runs_only_the_tests_that_ask_for_their_path() {
@@ -352,7 +362,14 @@ fn pytest_runs_only_the_tests_that_ask_for_their_path() {
         return skip::missing("pytest is not installed: run tests/prepare/python");
     }
     let members = TestMesh::on_loopback(2);
-    let [alice, robert] = pair(&members, &[("test_a.py", TESTS)]);
+    let [alice, robert] = pair(&members, &[]);
+    for (name, body) in TESTS {
+        let text = format!(
+            "import os, pathlib, lib\ndef test_{name}(tmp_path, pytestconfig):\n {}\n",
+            body.replace("; ", "\n ")
+        );
+        [&alice, &robert].iter().for_each(|it| it.write(&format!("test_{name}.py"), &text));
+    }
     alice.write("lib.py", "def one(): return 1\ndef unused(): pass\n");
     robert.write("lib.py", "def one(): return 1\ndef unused(): return __file__\n");
     assert!(alice.ran("pytest").iter().all(|test| test.ends_with("passed")));

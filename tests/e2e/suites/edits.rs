@@ -86,17 +86,15 @@ fn lines_and_kinds_of_functions_count_where_they_are_seen() {
 }
 
 #[test]
-fn a_test_depends_on_those_before_it_and_gets_them_if_it_needs_them() {
-    let text = "import lib\nSEEN = []\ndef test_a(): SEEN.append(lib.other())\n\
-                def test_b(): assert lib.kept() and SEEN\ndef test_c(): assert lib.kept() == 11\n";
-    let Some(project) = pytest_with(&[("lib.py", LIBRARY), ("test_x.py", text)]) else { return };
-    let mesh = MeshHome::new();
-    test(&project, &mesh, "-j1").0.ok();
-    project.edit("sed -i 's/== 11/> 10/' test_x.py");
-    assert_eq!(test(&project, &mesh, "-j1").ran(), ["test_x.py::test_c"]);
-    project.edit("sed -i s/11/3/ lib.py");
-    let done = test(&project, &mesh, "-j1");
-    assert_eq!((done.ran().len(), done.failed()), (2, vec!["test_x.py::test_c"]));
+fn an_edit_runs_the_whole_file_with_the_state_of_its_earlier_tests() {
+    let library = "ITEMS = []\ndef add():\n ITEMS.append(1)\ndef total():\n return 0\n";
+    let text = "import lib\ndef test_a(): lib.add()\ndef test_b(): assert lib.total() == 0\n";
+    let files = [("lib.py", library), ("test_x.py", text), ("test_y.py", "def test(): pass")];
+    let (Some(project), mesh) = (pytest_with(&files), MeshHome::new()) else { return };
+    test(&project, &mesh, "").0.ok();
+    project.edit("sed -i 's/return 0/return len(ITEMS)/' lib.py");
+    let done = test(&project, &mesh, "");
+    assert_eq!((done.ran().len(), done.failed()), (2, vec!["test_x.py::test_b"]));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! `mesh test`: suites of tests on the mesh.
 
 mod basics;
+mod doubts;
 mod edits;
 mod inputs;
 mod nothing_lost;
@@ -10,3 +11,4 @@ mod reports;
 mod runner_compatibility;
 mod shared_start;
 mod surroundings;
+mod whole_files;

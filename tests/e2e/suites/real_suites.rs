@@ -92,7 +92,7 @@ fn a_python_package() {
     assert_eq!(files, ["tests/test_recipes.py"].into());
 }
 
-/// Checks a package with pytest, also after edits without an effect, and after one that is a bug. Only the tests
+/// Checks a package with pytest, also after edits without an effect, and after one that is a bug. Only the files
 /// in `listing` look at all names in a directory.
 fn with_a_bug(package: &str, arguments: &str, listing: &[&str], bug: &str) {
     let (Some(project), mesh) = (Project::source(package), MeshHome::new()) else { return };
@@ -102,8 +102,10 @@ fn with_a_bug(package: &str, arguments: &str, listing: &[&str], bug: &str) {
     let always = test(&project, &mesh, &arguments);
     assert!(always.ran().len() < first.ran().len() / 2);
     project.edit("find . -name '*.py' -exec touch {} + ; find . -type d ! -name __pycache__ -exec sh -c ': > $0/NOTES.txt' {} ';'");
-    let (again, expected) = (test(&project, &mesh, &arguments), [&always.ran(), listing].concat());
-    assert_eq!(BTreeSet::from_iter(again.ran()), BTreeSet::from_iter(expected));
+    let lists =
+        first.ran().into_iter().filter(|name| listing.iter().any(|it| name.starts_with(it)));
+    let expected = BTreeSet::from_iter(always.ran().into_iter().chain(lists));
+    assert_eq!(BTreeSet::from_iter(test(&project, &mesh, &arguments).ran()), expected);
     project.edit(bug);
     assert!(same_passes(&project, &mesh, &plain, &arguments).failed().len() > first.failed().len());
 }
@@ -113,7 +115,7 @@ fn click() {
     with_a_bug(
         "click",
         "-o pythonpath=src",
-        &["tests/test_utils/test__expand_args.py::test_expand_args"],
+        &["tests/test_utils/test__expand_args.py"],
         "sed -i 's/\"Usage:\"/\"Use:\"/' src/click/formatting.py",
     );
 }

@@ -210,17 +210,19 @@ fn modules_are_found_as_in_one_session() {
 }
 
 #[test]
-fn a_shard_of_pytest_returns_the_tests_for_which_its_time_is_up() {
-    // The clock of the driver is in the past, as it would be after a slow test.
-    let hook = "import os\ndef pytest_runtest_call(item):\n \
-                own = next(it for it in item.config.pluginmanager.get_plugins() if hasattr(it, 'patience'))\n \
-                own.began = -1e9\n open(f'{item.name}.pid', 'w').write(f'{os.getpid()}\\n')\n";
-    let tests = "import pytest\n@pytest.mark.parametrize('n', range(20))\ndef test(n): pass\n";
-    let files = [("conftest.py", hook), ("test_a.py", tests)];
-    let (Some(project), mesh) = (pytest_with(&files), MeshHome::new()) else { return };
-    let done = test(&project, &mesh, "-j2 pytest");
-    assert_eq!((done.0.code, done.names("runs", 1).len()), (Some(0), 20));
-    project.edit("test $(sort -u *.pid | wc -l) -gt 2");
+fn a_shard_of_pytest_returns_the_files_for_which_its_time_is_up() {
+    // The time of the driver is up at once, as it would be after a slow test.
+    let hook = "import os\ndef pytest_collection_finish(session):\n \
+                for it in session.config.pluginmanager.get_plugins():\n  \
+                if 'patience' in getattr(it, '__dict__', ()): it.patience = -1\n";
+    let text = "import os\ndef test(): open(f'{__name__}.pid', 'w').write(f'{os.getppid()} {os.getpid()}\\n')\n";
+    let files = ["test_a.py", "test_b.py", "test_c.py"].map(|name| (name, text));
+    let Some(project) = pytest_with(&[&files[..], &[("conftest.py", hook)]].concat()) else {
+        return;
+    };
+    let done = test(&project, &MeshHome::new(), "-j1 pytest");
+    assert_eq!((done.0.code, done.names("runs", 1).len()), (Some(0), 3));
+    project.edit("test $(cut -d ' ' -f 1 *.pid | sort -u | wc -l) -eq 3");
 }
 
 #[test]
@@ -239,36 +241,4 @@ fn a_file_that_relies_on_the_imports_of_another_one_passes() {
     assert_eq!(test(&project, &mesh, "-j1").ran(), [""; 0]);
     project.edit("sed -i 's/, pkg.part//' test_a.py");
     assert_eq!(test(&project, &mesh, "-j1").failed(), ["test_b.py::test_part"]);
-}
-
-#[test]
-fn shards_that_start_together_have_the_verdicts_of_a_plain_run() {
-    // Where the tests share a sandbox, the one with the port keeps it until the other one has failed.
-    let tests = r#"
-import os, socket, pytest
-@pytest.fixture
-def has_lanes(pytestconfig):
-    return any(getattr(it, "lanes", [])[1:] for it in pytestconfig.pluginmanager.get_plugins())
-@pytest.mark.parametrize("n", range(2))
-def test_port(n, has_lanes):
-    with socket.socket(socket.AF_UNIX) as own:
-        try:
-            own.bind("\0port")
-        except OSError:
-            os.mkdir("/tmp/met")
-            raise
-        while has_lanes and not os.path.exists("/tmp/met"):
-            os.sched_yield()
-def test_together(has_lanes):
-    assert has_lanes and os.environ["PYTEST_XDIST_WORKER"] == "gw2"
-def test_crashes():
-    os.abort()
-"#;
-    let Some(project) = pytest_with(&[("test_a.py", tests), ("list", "true")]) else { return };
-    let members = TestMesh::of(vec![MeshHome::new(), MeshHome::new()], &["--slots", "4"]);
-    // A worker tells its slots with its first claim.
-    test(&project, members.home(0), "--remote-only lines list").0.ok();
-    let done = test(&project, members.home(0), "--remote-only");
-    assert_eq!((done.failed(), done.names("runs", 1).len()), (vec!["test_a.py::test_crashes"], 4));
-    assert_eq!(done.names("worker", "n1").len(), 3, "a failure is confirmed here");
 }

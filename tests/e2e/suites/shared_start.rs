@@ -1,4 +1,5 @@
-//! Files of pytest share their collection. They run in copies of its process, unless those would share more.
+//! Files of pytest share their collection. They run in copies of its process, unless those would share more. Each then
+//! has a collection of its own.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,19 +19,19 @@ fn project(more: &str, others: &[(&str, &str)]) -> Option<Project> {
     pytest_with(&[&files[..], &[("pkg.py", &package)], others].concat())
 }
 
-/// Runs all tests, which have to pass after one import, and returns the number of their processes.
-fn processes(project: &Project) -> usize {
+/// Runs all tests, which have to pass in processes of their own, and returns the number of imports.
+fn imports(project: &Project) -> usize {
     test(project, &MeshHome::new(), "-j1").0.ok();
     let seen = fs::read_to_string(project.directory().join("seen")).unwrap();
-    assert_eq!(BTreeSet::from_iter(seen.lines().map(|it| it.split(' ').next())).len(), 1);
-    BTreeSet::from_iter(seen.lines()).len()
+    assert_eq!(BTreeSet::from_iter(seen.lines()).len(), 4);
+    BTreeSet::from_iter(seen.lines().map(|it| it.split(' ').next())).len()
 }
 
 #[test]
 fn files_import_their_package_once_and_after_their_conftest() {
     let conftest = [("conftest.py", "import os\nos.environ['SET'] = '1'\n")];
     let Some(project) = project("assert os.environ['SET']", &conftest) else { return };
-    assert_eq!(processes(&project), 4);
+    assert_eq!(imports(&project), 1);
 }
 
 #[test]
@@ -39,7 +40,7 @@ fn each_file_finds_the_seed_and_the_streams_of_the_start() {
     let more = "import random, sys\nOUT = sys.stdout\n\
                 def check(): assert OUT is sys.stdout and random.getstate() == random.Random(42).getstate()";
     let Some(project) = project(more, &conftest) else { return };
-    assert_eq!(processes(&project), 4);
+    assert_eq!(imports(&project), 1);
 }
 
 #[test]
@@ -56,7 +57,7 @@ fn a_package_that_the_project_hides_stays_hidden() {
 fn a_file_can_prepare_its_import() {
     let text = "import os\nos.environ['SET'] = '1'\nimport pkg\ndef test(): assert pkg.SET\n";
     let Some(project) = project("SET = os.getenv('SET')", &[("test_0.py", text)]) else { return };
-    assert_eq!(processes(&project), 4);
+    assert_eq!(imports(&project), 1);
 }
 
 #[test]
@@ -71,7 +72,7 @@ fn a_process_that_owns_more_than_its_memory_is_not_copied() {
         "import tempfile\nplace = tempfile.TemporaryDirectory()\ndef check(): os.listdir(place.name)",
     ] {
         let Some(project) = project(more, &[]) else { return };
-        assert_eq!(processes(&project), 1, "{more}");
+        assert_eq!(imports(&project), 4, "{more}");
     }
 }
 

@@ -1,8 +1,10 @@
 """Edits suites of pytest at random. After each edit, `mesh test` runs with the cache of the run before.
 
-verdicts  every verdict and the exit status must equal those of a plain run. An edit stays if the suite remains as it
-          was, and is taken back otherwise. Tests that differ between pytest and pytest-xdist are named and left out
-times     prints the CPU time after a harmless line is added to a function, beside that of pytest-testmon
+verdicts   every verdict and the exit status must equal those of a plain run. The tests of each file share a state.
+           An edit stays if the suite remains as it was, and is taken back otherwise. A test that depends on those of
+           other files must have the verdict of `pytest FILE`, and is named
+functions  the same, while each function outside of the tests fails in turn
+times      prints the CPU time after a harmless line is added to a function, beside that of pytest-testmon
 
 MESH=FILE uses that binary instead of target/debug/mesh.
 """
@@ -45,7 +47,21 @@ SUITES = {
     "mpmath": ("mpmath/matrices mpmath/calculus", NUMERICS, "hypothesis pytest-timeout"),
     "sympy": ("sympy/combinatorics", "sympy/combinatorics", "hypothesis"),
 }
-DEFAULTS = {"verdicts": (list(SUITES)[:6], 50), "times": (list(SUITES)[6:], 9)}
+DEFAULTS = {
+    "verdicts": (list(SUITES)[:6], 50),
+    "functions": ([str(ROOT / "tests/projects/edited-suite")], 0),
+    "times": (list(SUITES)[6:], 9),
+}
+
+
+def interpreter(version):
+    """Returns the program of a version of Python, which is installed from conda-forge if necessary."""
+    if not version or version == "{}.{}".format(*sys.version_info):
+        return sys.executable
+    if not (program := TARGET / f"pythons/{version}/bin/python3").exists():
+        words = ["micromamba", "create", "--yes", "--quiet", "--prefix", program.parents[1]]
+        subprocess.run([*words, "--override-channels", "--channel", "conda-forge", f"python={version}"], check=True)
+    return program
 
 
 def limit():
@@ -54,25 +70,28 @@ def limit():
 
 
 class Suite:
-    def __init__(self, name, work, seed):
+    def __init__(self, name, work, seed, version):
         self.name, self.work, self.project, self.limit_s = name, work, work / "project", 3600
         self.variables = {"PATH": os.environ["PATH"], "HOME": str(work), "LANG": "C.UTF-8", "PYTHONHASHSEED": "0"}
         self.variables["MESH_HOME"] = str(work / "mesh")
         directories, paths, needs = SUITES.get(name, (".", ".", ""))
         if name in SUITES:
-            self.install(needs.split())
+            subprocess.run([ROOT / "tests/prepare/sources", f"pypi:{name}"], check=True)
+            shutil.copytree(TARGET / f"sources/pypi:{name}", self.project)
+            self.install(version, "pytest-xdist", *needs.split(), "-e", self.project)
         else:
             shutil.copytree(name, self.project)
+            if version or not shutil.which("pytest"):
+                self.install(version)
         self.paths, self.clock = paths.split(), int(time.time()) - 10**6
         self.mutations = Mutations(self.project, directories.split(), random.Random(seed))
 
-    def install(self, needs):
-        subprocess.run([ROOT / "tests/prepare/sources", f"pypi:{self.name}"], check=True)
-        shutil.copytree(TARGET / f"sources/pypi:{self.name}", self.project)
+    def install(self, version, *needs):
+        subprocess.run([ROOT / "tests/prepare/python"], check=True)
         python = self.work / "environment/bin/python"
-        subprocess.run([sys.executable, "-m", "venv", "--without-pip", python.parents[1]], check=True)
+        subprocess.run([interpreter(version), "-m", "venv", "--without-pip", python.parents[1]], check=True)
         self.pip = [TARGET / "python/bin/pip", "--python", python, "install", "-qq", "--no-compile"]
-        subprocess.run([*self.pip, "pytest", "pytest-xdist", *needs, "-e", self.project], check=True)
+        subprocess.run([*self.pip, "pytest", *needs], check=True)
         self.variables["PATH"] = f"{python.parent}:/usr/bin:/bin"
 
     def write(self, path, text):
@@ -95,9 +114,9 @@ class Suite:
             output, self.errors = child.communicate()
         return child.returncode, output, sum(os.times()[2:4]) - before
 
-    def plain(self, *options):
+    def plain(self, *options, paths=()):
         (file := self.work / "verdicts").write_text("{}")
-        words = ["pytest", "-q", "--tb=no", "-p", "plain_verdicts", *self.paths, *options]
+        words = ["pytest", "-q", "--tb=no", "-p", "plain_verdicts", *(paths or self.paths), *options]
         shutil.copy2(HERE / "plain_verdicts.py", self.work)
         status, _, cpu_s = self.run(words, self.limit_s, PYTHONPATH=str(self.work), VERDICTS=str(file))
         return status, json.loads(file.read_text()), cpu_s
@@ -113,14 +132,26 @@ class Suite:
         names = {name for name, _ in plain.items() ^ own.items()}
         if not names:
             return [f"status {own_status} instead of {status}"] * (own_status != status)
-        for options in ["-n2"], ["-n8", "--dist=loadfile"]:
-            other = self.plain(*options)[1] if names else {}
-            if unsteady := {it for it in names if it in other and other[it] != plain.get(it)}:
-                print(f"  left out, as it differs with {' '.join(options)}:", *sorted(unsteady))
-                names -= unsteady
+        for file in sorted({it.partition("::")[0] for it in names if it in own and it in plain}):
+            alone = self.plain(paths=[file])[1]
+            if dependent := {it for it in names if it in alone and alone[it] == own.get(it)}:
+                print("  has the verdict of its file alone:", *sorted(dependent))
+                names -= dependent
         return [f"{it}: {own.get(it)} instead of {plain.get(it)}" for it in sorted(names)]
 
+    def functions(self, _):
+        faults, count = self.differences(*self.plain()[:2]), 0
+        for path, text in self.mutations.broken_functions():
+            old, count = path.read_bytes(), count + 1
+            self.write(path, text)
+            faults += self.differences(*self.plain()[:2])
+            self.write(path, old)
+        print(f"{self.name}: {count} edits, {len(faults)} differ", *faults, sep="\n  ")
+        return count and not faults
+
     def verdicts(self, count):
+        for edit in self.mutations.shared_states():
+            self.write(*edit)
         began = time.monotonic()
         usual = self.plain()[:2]
         assert "passed" in usual[1].values(), self.errors
@@ -180,17 +211,16 @@ class Suite:
 def main():
     parser = argparse.ArgumentParser("edits", description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("check", choices=DEFAULTS)
-    parser.add_argument("suites", nargs="*", help=f"{', '.join(SUITES)}; for verdicts also a directory")
+    parser.add_argument("suites", nargs="*", help=f"{', '.join(SUITES)}; except for times, also a directory")
+    parser.add_argument("--python", metavar="VERSION", help="such as 3.14; by default that of python3")
     parser.add_argument("--count", type=int, help="edits for each suite")
     parser.add_argument("--seed", type=int, default=int(os.getenv("MESH_TESTS_SEED", "1")))
     options, results = parser.parse_args(), []
     names, count = DEFAULTS[options.check]
     sys.stdout.reconfigure(line_buffering=True)
     for name in options.suites or names:
-        if name in SUITES:
-            subprocess.run([ROOT / "tests/prepare/python"], check=True)
         with tempfile.TemporaryDirectory(prefix="mesh-edits-") as work:
-            suite = Suite(name, Path(work).resolve(), options.seed)
+            suite = Suite(name, Path(work).resolve(), options.seed, options.python)
             results.append(getattr(suite, options.check)(options.count or count))
     return not all(results)
 

@@ -5,6 +5,10 @@ import re
 
 FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 
+# The file of the test that runs, and the file whose first test has run last. No state passes from one file to another.
+FILE = "__import__('os').getenv('PYTEST_CURRENT_TEST', '').partition('::')[0]"
+BEGUN = "vars(__import__('sys')).get('begun')"
+
 
 def is_test(path):
     return path.name.startswith("test_")
@@ -42,6 +46,7 @@ class Mutations:
     """Its methods raise `IndexError` if the project has no place for their edit."""
 
     KINDS = "body harmless constant decorator imports memoised fixture data new_test deleted_test".split()
+    KINDS += ["stumbles", "relies", "chained"]
 
     def __init__(self, root, directories, random):
         self.random, self.trees = random, {}
@@ -66,6 +71,36 @@ class Mutations:
         statement = self.random.choice(statements(function))
         text = self.random.choice(["raise KeyError", "return", "pass", "if False: yield"])
         return self.random.choice([before, replaced])(path, statement, text)
+
+    def tests_in(self, path):
+        found = (it for it in ast.walk(ast.parse(path.read_bytes())) if isinstance(it, FUNCTIONS))
+        return sorted((it for it in found if it.name.startswith("test") and statements(it)), key=first_line)
+
+    def shared_states(self):
+        """Yields the edits with which the first test of each file leaves a state to the others."""
+        for path in self.files("test_*.py"):
+            for test in self.tests_in(path)[:1]:
+                yield before(path, statements(test)[0], f"__import__('sys').begun = {FILE}")
+
+    def broken_functions(self):
+        """Yields an edit for each function outside of the tests."""
+        for path in [it for it in self.files("*.py") if not is_test(it)]:
+            for node in ast.walk(ast.parse(path.read_bytes())):
+                if isinstance(node, FUNCTIONS) and statements(node):
+                    yield before(path, statements(node)[0], "raise KeyError")
+
+    def stumbles(self):
+        path, function = self.function()
+        return before(path, statements(function)[0], f"assert {BEGUN} != {FILE}")
+
+    def relies(self):
+        path, function = self.function()
+        return before(path, statements(function)[0], f"assert {FILE} in ('', {BEGUN})")
+
+    def chained(self):
+        path = self.random.choice(self.files("test_*.py"))
+        test = self.random.choice(self.tests_in(path)[1:])
+        return before(path, statements(test)[0], f"assert {BEGUN} {self.random.choice(['==', '!='])} {FILE}")
 
     def body(self):
         return self.spoil(*self.function())

@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | `section`, `reporting`, `loading`, `loaded`, `time/INODE`, `setup/INODE`, `modules/INODE` | a [`DriverMessage`] | system calls |
 //! | `chance/none`, `chance/drawn`, `chance/clock` | a [`Verdict`] of the probe | system calls |
-//! | `team/KIND`, a line with a test function, a digest, uses of code or nothing, and one with a text | a [`Fact`] | system calls, observations, sections |
+//! | `team/KIND`, a line with a digest, fingerprints of code or nothing, and one with a text | a [`Fact`] | system calls, observations, sections |
 //! | the same with the kind `usage` | a [`Usage`] | manifests, shared results, the first section of a report |
 //! | `narrow/`, a digest or nothing, and a path | a [`Narrowing`] | sections |
 //!
@@ -110,8 +110,8 @@ pub(crate) fn sends_facts(script: &OsStr) -> bool {
 
 pub(crate) fn encode_fact(fact: &Fact) -> OsString {
     let (kind, scope, text): (&str, &str, OsString) = match fact {
-        Fact::Depends(dependency, scope, evidence) => {
-            (DEPENDENCIES[*dependency as usize].1, scope, evidence.to_string().into())
+        Fact::Depends(dependency, evidence) => {
+            (DEPENDENCIES[*dependency as usize].1, "", evidence.to_string().into())
         }
         Fact::Loaded(path) => ("loaded", "", path.into()),
         Fact::Read(path) => ("read", "", path.into()),
@@ -131,9 +131,10 @@ pub(crate) fn encode_fact(fact: &Fact) -> OsString {
             ("left", &content.map_or_default(|it| it.to_string()), path.into())
         }
         Fact::Code(path, uses) => {
-            let words = uses.iter().map(|(fingerprint, step)| format!("{fingerprint:x}:{step}"));
+            let words = uses.iter().map(|fingerprint| format!("{fingerprint:x}"));
             ("code", &Vec::from_iter(words).join(" "), path.into())
         }
+        Fact::Date(code) => ("date", "", code.into()),
         Fact::Followed => ("followed", "", OsString::new()),
         Fact::Inspected(path) => ("inspected", "", path.into()),
     };
@@ -167,20 +168,19 @@ pub(crate) fn decode_fact(mark: &OsStr) -> Option<Fact> {
         b"wrote" => Fact::Wrote(path()),
         b"left" => Fact::Left(path(), string(scope).parse().ok()),
         b"code" => {
-            let decode = |word: &str| {
-                let (fingerprint, step) = word.split_once(':')?;
-                Some((u64::from_str_radix(fingerprint, 16).ok()?, step.parse().ok()?))
-            };
-            let uses: Option<_> = string(scope).split(' ').map(decode).collect();
+            let decode = |word| u64::from_str_radix(word, 16).ok();
+            let words = string(scope);
+            let uses: Option<_> = words.split(' ').map(decode).collect();
             uses.map_or_else(|| Fact::Inspected(path()), |uses| Fact::Code(path(), uses))
         }
+        b"date" => Fact::Date(string(text)),
         b"followed" => Fact::Followed,
         b"inspected" => Fact::Inspected(path()),
         b"steady" => Fact::Steady,
         b"declared" => Fact::Declared,
         _ => {
             let (dependency, _) = DEPENDENCIES.iter().find(|it| it.1.as_bytes() == kind)?;
-            Fact::Depends(*dependency, string(scope), Evidence::Reported(string(text)))
+            Fact::Depends(*dependency, Evidence::Reported(string(text)))
         }
     })
 }
@@ -231,15 +231,12 @@ mod tests {
     fn facts_have_their_released_marks() {
         let evidence = Evidence::Reported("a.py uses\nHOME".to_owned());
         for (fact, mark) in [
-            (
-                Fact::Depends(HostDependency::Home, "test_a".to_owned(), evidence),
-                "/.mesh/team/home\ntest_a\na.py uses\nHOME",
-            ),
+            (Fact::Depends(HostDependency::Home, evidence), "/.mesh/team/home\n\na.py uses\nHOME"),
             (Fact::Loaded("/a".into()), "/.mesh/team/loaded\n\n/a"),
             (Fact::Read("/a".into()), "/.mesh/team/read\n\n/a"),
             (Fact::Wanted("/a".into()), "/.mesh/team/wanted\n\n/a"),
             (Fact::Word("/a".into()), "/.mesh/team/word\n\n/a"),
-            (Fact::Code("/a".into(), vec![(255, 10), (0, 0)]), "/.mesh/team/code\nff:10 0:0\n/a"),
+            (Fact::Code("/a".into(), vec![255, 0]), "/.mesh/team/code\nff 0\n/a"),
             (Fact::Left("/a".into(), None), "/.mesh/team/left\n\n/a"),
             (Fact::Python, "/.mesh/team/python\n\n"),
         ] {

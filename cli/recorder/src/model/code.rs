@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use super::fact::{CodeUse, Fact, Facts};
+use super::fact::{Fact, Facts};
 
 /// The code that one section has used.
 #[derive(Debug, Default)]
 pub(crate) struct UsedCode {
     is_followed: bool,
-    uses: BTreeMap<PathBuf, Vec<CodeUse>>,
+    uses: BTreeMap<PathBuf, Vec<u64>>,
     inspected: BTreeSet<PathBuf>,
 }
 
@@ -36,20 +36,17 @@ impl UsedCode {
     }
 }
 
-/// Returns the first step of these sections that an edit of a file concerns. `remains` looks into the new outline.
-pub(crate) fn first_concerned(
+/// Returns true if an edit of a file concerns these sections. `remains` looks into the new outline.
+pub(crate) fn is_concerned(
     sections: [&UsedCode; 2],
     file: &Path,
-    mut remains: impl FnMut(u64) -> bool,
-) -> Option<u32> {
+    remains: impl FnMut(u64) -> bool,
+) -> bool {
     let knows_all = |section: &&UsedCode| {
         section.is_followed && !file.ancestors().any(|it| section.inspected.contains(it))
     };
-    if !sections.iter().all(knows_all) || !sections.iter().any(|it| it.has(file)) {
-        return Some(0);
-    }
-    let uses = sections.iter().filter_map(|it| it.uses.get(file)).flatten();
-    uses.filter(|(fingerprint, _)| !remains(*fingerprint)).map(|(_, step)| *step).min()
+    let mut uses = sections.iter().filter_map(|it| it.uses.get(file)).flatten().copied();
+    !(sections.iter().all(knows_all) && sections.iter().any(|it| it.has(file)) && uses.all(remains))
 }
 
 #[cfg(test)]
@@ -57,18 +54,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_edit_concerns_all_steps_unless_the_uses_are_known() {
-        let code = |uses: &[CodeUse]| Fact::Code("/a.py".into(), uses.to_vec());
-        let first = UsedCode::of(&[Fact::Followed, code(&[(1, 0)])].into());
-        let step = |own: &[Fact], file: &str, lost| {
+    fn an_edit_concerns_a_section_unless_its_uses_are_known() {
+        let code = |uses: &[u64]| Fact::Code("/a.py".into(), uses.to_vec());
+        let first = UsedCode::of(&[Fact::Followed, code(&[1])].into());
+        let concerns = |own: &[Fact], file: &str, lost| {
             let own = UsedCode::of(&own.iter().cloned().collect());
-            first_concerned([&first, &own], file.as_ref(), |it| it != lost)
+            is_concerned([&first, &own], file.as_ref(), |it| it != lost)
         };
-        let own = [Fact::Followed, code(&[(2, 7)]), code(&[(2, 5)])];
-        assert_eq!([1, 2, 3].map(|lost| step(&own, "/a.py", lost)), [Some(0), Some(5), None]);
-        assert_eq!([step(&own, "/b.py", 3), step(&own[1..], "/a.py", 3)], [Some(0); 2]);
-        for (read, expected) in [("/", Some(0)), ("/a.py", Some(0)), ("/b.py", None)] {
-            assert_eq!(step(&[Fact::Followed, Fact::Inspected(read.into())], "/a.py", 3), expected);
+        let own = [Fact::Followed, code(&[2])];
+        assert_eq!([1, 2, 3].map(|lost| concerns(&own, "/a.py", lost)), [true, true, false]);
+        assert!(concerns(&own, "/b.py", 3) && concerns(&own[1..], "/a.py", 3));
+        for (read, expected) in [("/", true), ("/a.py", true), ("/b.py", false)] {
+            let own = [Fact::Followed, Fact::Inspected(read.into())];
+            assert_eq!(concerns(&own, "/a.py", 3), expected);
         }
     }
 }

@@ -117,8 +117,8 @@ pub enum Evidence {
 /// A fact about a command that no observation of a file has.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Fact {
-    /// A host dependency, the test function to which it applies (empty for all), and the evidence.
-    Depends(HostDependency, String, Evidence),
+    /// A host dependency, and the evidence.
+    Depends(HostDependency, Evidence),
     /// A file was executed, or loaded as a library.
     Loaded(PathBuf),
     /// A file was opened in another way.
@@ -150,16 +150,15 @@ pub(crate) enum Fact {
     Declared,
     /// A test has left a file with this content, or has removed it.
     Left(PathBuf, Option<Digest>),
-    /// A test driver has seen these uses of the code in a source.
-    Code(PathBuf, Vec<CodeUse>),
+    /// A test driver has seen uses of the code with these fingerprints in a source.
+    Code(PathBuf, Vec<u64>),
     /// It has reported all such uses of its section.
     Followed,
     /// The sources at or below this path were used in other ways too.
     Inspected(PathBuf),
+    /// The code with this description has asked for the date in a test, or may have done so.
+    Date(String),
 }
-
-/// A fingerprint, and the first step of its section that has used that code.
-pub(crate) type CodeUse = (u64, u32);
 
 /// The facts about one run, or about a section of it.
 pub(crate) type Facts = BTreeSet<Fact>;

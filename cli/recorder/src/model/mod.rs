@@ -1,6 +1,7 @@
 //! The vocabulary of the recorder: observations, facts, changes and reasons. It imports no other layer.
 
 pub(crate) mod action;
+pub(crate) mod age;
 pub(crate) mod block;
 pub(crate) mod change;
 pub(crate) mod code;

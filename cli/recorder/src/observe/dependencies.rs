@@ -134,7 +134,7 @@ impl DependencyFinder {
     }
 
     fn depend_on(&mut self, dependency: HostDependency, evidence: Evidence) {
-        self.facts.push(Fact::Depends(dependency, String::new(), evidence));
+        self.facts.push(Fact::Depends(dependency, evidence));
     }
 
     /// Returns a path as a message to another member has it.
@@ -301,7 +301,7 @@ impl DependencyFinder {
     fn search_variables(&mut self, is_used: impl Fn(&str) -> bool, code: &Code) {
         let used = self.variables.iter().zip(&self.of_variables).filter(|(name, _)| is_used(name));
         let facts = used.map(|(name, dependency)| {
-            Fact::Depends(*dependency, String::new(), Evidence::Uses(code.clone(), name.clone()))
+            Fact::Depends(*dependency, Evidence::Uses(code.clone(), name.clone()))
         });
         self.facts.extend(facts);
     }

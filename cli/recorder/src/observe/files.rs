@@ -16,7 +16,7 @@ use super::needs::Needs;
 use super::own::Own;
 use super::replacing::Replaced;
 use super::supply::Supply;
-use crate::model::fact::{CodeUse, Fact, Facts};
+use crate::model::fact::{Fact, Facts};
 use crate::model::listing::{DIRECTORY, Entries, FILE, Names, digest_of, entries_of};
 
 use crate::model::observation::{Access, Contents, Observation, Status};
@@ -126,7 +126,7 @@ impl<S: Supply> FileTrace<S> {
     }
 
     /// Records uses of the code in a source, which only concern the current section.
-    pub(super) fn use_code(&mut self, file: &Path, uses: Vec<CodeUse>) {
+    pub(super) fn use_code(&mut self, file: &Path, uses: Vec<u64>) {
         if let Some((place, section)) = self.resolve(file, true).zip(self.sections.last_mut()) {
             section.facts.insert(Fact::Code(place, uses));
         }

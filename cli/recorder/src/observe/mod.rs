@@ -2,6 +2,7 @@
 
 pub(crate) mod changes;
 mod copier;
+mod dates;
 mod dependencies;
 mod files;
 pub mod flows;

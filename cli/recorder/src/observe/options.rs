@@ -63,8 +63,6 @@ pub struct RecordOptions {
     pub occurrence: u64,
     /// Nobody follows its system calls, because that may have disturbed its last run.
     pub is_unwatched: bool,
-    /// Number of cores that it needs on another member, if there are several.
-    pub cores: Option<u16>,
     /// The user says that its result may be repeated, whatever it does with chance and time.
     pub is_repeatable: bool,
 }

@@ -17,6 +17,7 @@ use mesh_watch::process::ancestors::{is_of_command, name_of, program_of};
 use mesh_watch::process::{interpreter, sockets};
 use mesh_watch::{Change, Peer, Pid, SystemCall, read_arguments};
 
+use super::dates::DateFinder;
 use super::dependencies::DependencyFinder;
 use super::files::FileTrace;
 use super::nondeterminism::NondeterminismFinder;
@@ -53,6 +54,8 @@ pub(crate) struct Trace<S = NoSupplier> {
     dependencies: Option<DependencyFinder>,
     profiles: Profiles,
     imports: Imports,
+    /// Set for a test.
+    dates: Option<DateFinder>,
     variables: VariableReaders,
     /// Set if the command starts with the probe of Python.
     probe: Option<Probe>,
@@ -91,6 +94,7 @@ impl<S: Supply> Trace<S> {
             dependencies: DependencyFinder::of(environment, is_test),
             profiles: Profiles::new(compares_times),
             imports: Imports::default(),
+            dates: is_test.then(DateFinder::default),
             variables: VariableReaders::default(),
             probe: None,
             time_zone: environment.get(OsStr::new("TZ")).cloned(),
@@ -162,6 +166,7 @@ impl<S: Supply> Trace<S> {
                     | Fact::VariablesSeen
                     | Fact::AnyVariable
                     | Fact::Followed
+                    | Fact::Date(_)
                     | Fact::Inspected(_)),
                 ) => self.files.add_fact(fact),
                 _ => {}
@@ -369,6 +374,11 @@ impl<S: Supply> Trace<S> {
                     .filter(|it| !system::is_installed(it))
                     .and_then(|it| self.files.read_for(pid, &it));
                 self.imports.inspect(&mut self.files, pid, source.as_deref().unwrap_or(&place));
+                if let Some(dates) = &self.dates
+                    && let Some(fact) = dates.read(pid, source.as_deref().unwrap_or(&place))
+                {
+                    self.files.add_fact(fact);
+                }
                 if profile.is_shell && is_script_that_compares(&place) {
                     self.profiles.set(pid, Profile { times: Times::OfAll, ..profile });
                 }
@@ -400,6 +410,11 @@ impl<S: Supply> Trace<S> {
         }
         self.imports.execute(pid, &path, named.as_deref(), &words);
         for fact in self.variables.execute(&program, named.as_deref(), &words) {
+            self.files.add_fact(fact);
+        }
+        if let Some(dates) = &mut self.dates
+            && let Some(fact) = dates.execute(pid, &program, named.as_deref(), &words)
+        {
             self.files.add_fact(fact);
         }
         let mut file = program;

@@ -284,7 +284,6 @@ impl RemotePlanner {
             nonce: (options.is_test() || options.is_new).then(|| RandomState::new().hash_one(())),
         };
         let mut limits = Limits::for_platform(Platform::host().ok_or(OnlyHere::NoPlatform)?);
-        limits.cpus = options.cores.unwrap_or(limits.cpus);
         if let Some(timeout) = options.timeout {
             limits.timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).max(1);
         }

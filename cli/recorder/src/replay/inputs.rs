@@ -15,7 +15,7 @@ use thiserror::Error;
 
 use super::outlines::Outlines;
 use crate::formats::objects::{put_observed, read_observed};
-use crate::model::code::{UsedCode, first_concerned};
+use crate::model::code::{UsedCode, is_concerned};
 use crate::model::fact::{Fact, Facts};
 use crate::model::footprint::Footprint;
 use crate::model::listing::{digest_of, entries_of};
@@ -60,6 +60,11 @@ impl Inputs {
     /// Returns the first section and the own one, each by itself. Many tests share the first, which is the larger one.
     pub fn apart(&self) -> [Self; 2] {
         self.0.map(|part| Self([part; 2]))
+    }
+
+    /// Returns true if the store still has them.
+    pub fn are_in(&self, store: &Store) -> bool {
+        self.0.iter().all(|part| store.contains(*part))
     }
 
     fn read(&self, store: &Store) -> impl Iterator<Item = Observed> {
@@ -124,6 +129,9 @@ pub enum ChangedInput {
     /// The test has written or removed this file.
     #[error("{0} is not as the test has left it")]
     Output(PathBuf),
+    /// The date is an input of the test, and it always changes.
+    #[error("{0} asks for the date")]
+    Date(String),
 }
 
 /// The differences between one part of some inputs and the files of this machine.
@@ -132,6 +140,8 @@ struct Compared {
     /// Sources that have this other content, and are the same otherwise.
     edited: BTreeMap<PathBuf, Digest>,
     code: UsedCode,
+    /// A reason to run that is no change of a file which the test has used.
+    other: Option<ChangedInput>,
 }
 
 /// Compares inputs with the files of this machine. It checks the parts that tests have in common once.
@@ -140,8 +150,7 @@ pub struct InputChecker {
     store: Store,
     outlines: Outlines,
     parts: BTreeMap<Digest, Result<Compared, ChangedInput>>,
-    /// The first step that a change concerns.
-    known: BTreeMap<Inputs, Option<(u32, ChangedInput)>>,
+    known: BTreeMap<Inputs, Option<ChangedInput>>,
 }
 
 impl InputChecker {
@@ -157,16 +166,18 @@ impl InputChecker {
 
     /// Returns the first input that has changed, if there is one.
     pub fn changed(&mut self, inputs: &Inputs) -> Option<ChangedInput> {
-        self.changed_until(inputs, u32::MAX)
+        self.changed_file(inputs).or_else(|| {
+            inputs.0.iter().find_map(|part| self.parts.get(part)?.as_ref().ok()?.other.clone())
+        })
     }
 
-    /// Returns the same for a test that was this step of its section.
-    pub fn changed_until(&mut self, inputs: &Inputs, step: u32) -> Option<ChangedInput> {
+    /// Returns the same, apart from the date and from the files that the test has left.
+    pub fn changed_file(&mut self, inputs: &Inputs) -> Option<ChangedInput> {
         if !self.known.contains_key(inputs) {
-            let first = self.first_concerned(inputs).unwrap_or_else(|change| Some((0, change)));
-            self.known.insert(*inputs, first);
+            let change = self.check(inputs).err();
+            self.known.insert(*inputs, change);
         }
-        self.known[inputs].as_ref().filter(|it| it.0 <= step).map(|it| it.1.clone())
+        self.known[inputs].clone()
     }
 
     /// Returns a digest of the edited sources, if inputs hold despite some.
@@ -184,21 +195,17 @@ impl InputChecker {
         })
     }
 
-    fn first_concerned(
-        &mut self,
-        inputs: &Inputs,
-    ) -> Result<Option<(u32, ChangedInput)>, ChangedInput> {
+    fn check(&mut self, inputs: &Inputs) -> Result<(), ChangedInput> {
         self.compare(inputs)?;
         let [first, own] = inputs.0.map(|it| self.parts[&it].as_ref().map_err(Clone::clone));
-        let (first, own, mut steps) = (first?, own?, Vec::new());
+        let (first, own) = (first?, own?);
         for (file, content) in first.edited.iter().chain(&own.edited) {
             let remains = |fingerprint| self.outlines.has(file, *content, fingerprint);
-            match first_concerned([&first.code, &own.code], file, remains) {
-                Some(0) => return Err(ChangedInput::Content(file.clone())),
-                step => steps.extend(step.map(|it| (it, ChangedInput::Content(file.clone())))),
+            if is_concerned([&first.code, &own.code], file, remains) {
+                return Err(ChangedInput::Content(file.clone()));
             }
         }
-        Ok(steps.into_iter().min())
+        Ok(())
     }
 }
 
@@ -212,21 +219,20 @@ fn compare(store: &Store, part: Digest) -> Result<Compared, ChangedInput> {
             edited.insert(path.into(), content.ok_or_else(|| change_at(path, seen))?);
         }
     }
-    check_left_files(store, &facts)?;
-    Ok(Compared { edited, code: UsedCode::of(&facts) })
+    let other = facts.iter().find_map(|fact| reason_in(fact, &facts, store));
+    Ok(Compared { edited, code: UsedCode::of(&facts), other })
 }
 
-fn check_left_files(store: &Store, facts: &Facts) -> Result<(), ChangedInput> {
-    for fact in facts {
-        // Releases up to 0.3.0 have not noted the content.
-        if let Fact::Wrote(file) | Fact::Left(file, _) = fact {
+fn reason_in(fact: &Fact, all: &Facts, store: &Store) -> Option<ChangedInput> {
+    match fact {
+        Fact::Date(code) => Some(ChangedInput::Date(code.clone())),
+        Fact::Wrote(file) | Fact::Left(file, _) => {
             let now = file.is_file().then(|| store.digest(file)).flatten();
-            if !facts.contains(&Fact::Left(file.clone(), now)) {
-                return Err(ChangedInput::Output(file.clone()));
-            }
+            let is_kept = all.contains(&Fact::Left(file.clone(), now));
+            (!is_kept).then(|| ChangedInput::Output(file.clone()))
         }
+        _ => None,
     }
-    Ok(())
 }
 
 fn change_at(path: &Path, seen: &Observation) -> ChangedInput {

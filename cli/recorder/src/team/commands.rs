@@ -150,7 +150,7 @@ impl<'a> SharedCommand<'a> {
     ) -> Result<Manifest, Refusal> {
         let Team { store, sharing, exchange, .. } = self.team;
         let usage = run.part.take_usage();
-        run.part.check_dependencies(&run.identity, &Identity::of(&self.places), "")?;
+        run.part.check_dependencies(&run.identity, &Identity::of(&self.places))?;
         let seen = self.context().import(&run.part)?;
         let changes =
             run.changes.into_iter().map(|(path, it)| Some((self.places.decode(&path)?, it)));

@@ -73,7 +73,7 @@ impl Identity {
 /// The portable form of some observations. Its paths have placeholders.
 #[derive(Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Part {
-    /// Text of the first evidence for each host dependency, by the test function to which it applies.
+    /// Text of the first evidence for each host dependency. The text in its key is empty.
     dependencies: BTreeMap<(HostDependency, String), String>,
     seen: BTreeMap<Vec<u8>, Seen>,
     /// Names that are missing above the project.
@@ -138,18 +138,13 @@ impl Part {
             .or_insert_with(|| evidence.to_string());
     }
 
-    /// Checks that this member has all properties of the publisher on which a test function, or a command, depends.
+    /// Checks that this member has all properties of the publisher on which a test or a command depends.
     pub(super) fn check_dependencies(
         &self,
         theirs: &Identity,
         own: &Identity,
-        function: &str,
     ) -> Result<(), Refusal> {
-        let applies = |dependency: HostDependency, scope: &str| {
-            (scope.is_empty() || scope == function) && theirs.differs(own, dependency)
-        };
-        match self.dependencies.iter().find(|((dependency, scope), _)| applies(*dependency, scope))
-        {
+        match self.dependencies.iter().find(|((it, _), _)| theirs.differs(own, *it)) {
             Some(((dependency, _), text)) => {
                 Err(Refusal::Depends(*dependency, Evidence::Reported(text.clone())))
             }
@@ -257,12 +252,12 @@ impl Context<'_> {
         for fact in observed.facts.iter().cloned() {
             match fact {
                 Fact::Depends(HostDependency::Times, ..) => facts.has_times = true,
-                Fact::Depends(dependency, scope, evidence) => {
+                Fact::Depends(dependency, evidence) => {
                     // The least text, which is the same whether the facts were stored or not.
                     let text = evidence.to_string();
                     let known = part
                         .dependencies
-                        .entry((dependency, scope))
+                        .entry((dependency, String::new()))
                         .or_insert_with(|| text.clone());
                     if text < *known {
                         *known = text;
@@ -279,7 +274,11 @@ impl Context<'_> {
                         Seen::Same(Observation::Absent),
                     );
                 }
-                Fact::Code(..) | Fact::Followed | Fact::Inspected(_) | Fact::Left(..) => {
+                Fact::Code(..)
+                | Fact::Followed
+                | Fact::Inspected(_)
+                | Fact::Left(..)
+                | Fact::Date(_) => {
                     facts.is_followed |= fact == Fact::Followed;
                     let mark = self.places.encode(&encode_fact(&fact));
                     part.seen.insert(mark, Seen::Same(Observation::Absent));

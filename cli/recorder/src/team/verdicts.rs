@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::portable::{Context, Identity, Part};
 use super::results::Team;
 use crate::formats::objects::{put_observed, read_object, read_observed};
+use crate::model::age::RunDate;
 use crate::model::change::Changes;
 use crate::model::command::RecordedCommand;
 use crate::model::fact::{Evidence, HostDependency};
@@ -23,9 +24,9 @@ use crate::replay::inputs::{ChangedInput, InputChecker, Inputs};
 use crate::replay::outlines::Outlines;
 
 const VERDICTS: Format =
-    Format { magic: *b"\x89MVERDS\x01", bytes_max: limits::SHARED_RESULT_BYTES };
+    Format { magic: *b"\x89MVERDS\x02", bytes_max: limits::SHARED_RESULT_BYTES };
 
-/// The last run of a test on behalf of this member, which did not fail.
+/// The last run of a test on behalf of this member.
 #[derive(Clone, Copy, Debug)]
 pub struct OwnVerdict<'a> {
     /// Name of the test.
@@ -34,6 +35,10 @@ pub struct OwnVerdict<'a> {
     pub source: &'a str,
     /// True if it was skipped.
     pub is_skipped: bool,
+    /// True if it has failed with these inputs. Nobody reuses a pass with them.
+    pub has_failed: bool,
+    /// Its date.
+    pub date: RunDate,
     /// Its duration.
     pub time: Duration,
     /// Its inputs, or the reason why they are not known.
@@ -49,6 +54,8 @@ pub struct TeamVerdict {
     pub is_skipped: bool,
     /// Its duration.
     pub time: Duration,
+    /// Its date.
+    pub date: RunDate,
     /// The inputs that it would have here.
     pub inputs: Inputs,
 }
@@ -65,6 +72,8 @@ struct Snapshot {
 #[derive(Serialize, Deserialize)]
 struct Shared {
     is_skipped: bool,
+    has_failed: bool,
+    date: RunDate,
     time: Duration,
     /// Positions of its parts, or the reason why other members have to run it.
     parts: Result<[u32; 2], String>,
@@ -142,12 +151,13 @@ impl Team {
                 .clone()
                 .map_err(|reason| reason.to_string())
         };
-        let tests = verdicts.map(|OwnVerdict { name, source, is_skipped, time, inputs }| {
+        let tests = verdicts.map(|verdict| {
+            let OwnVerdict { name, source, is_skipped, has_failed, date, time, inputs } = verdict;
             let parts = inputs.clone().and_then(|inputs| {
                 let [first, own] = inputs.parts();
                 Ok([position_of(first)?, position_of(own)?])
             });
-            (id_of(&places, name, source), Shared { is_skipped, time, parts })
+            (id_of(&places, name, source), Shared { is_skipped, has_failed, date, time, parts })
         });
         let tests = BTreeMap::from_iter(tests);
         // The verdicts of a suite that exceeds the limit stay here.
@@ -171,9 +181,17 @@ impl TeamVerdicts<'_> {
     /// Returns a verdict of a test that holds here, or else the refusal of the one that comes closest.
     pub fn find(&mut self, name: &str, source: &str) -> Option<Result<TeamVerdict, Unshared>> {
         let (id, mut closest) = (id_of(&self.places, name, source), None::<(Refusal, usize)>);
-        for at in 0..self.snapshots.len() {
-            match self.check(at, id, name) {
-                Some(Ok(verdict)) => return Some(Ok(verdict)),
+        let (all, now) = (0..self.snapshots.len(), RunDate::now());
+        for at in all.clone() {
+            match self.check(at, id, |it| !it.has_failed && it.date.lasts_until(now)) {
+                Some(Ok(verdict)) => {
+                    let has_failed =
+                        |at: &usize| matches!(self.check(*at, id, |it| it.has_failed), Some(Ok(_)));
+                    let Some(at) = all.clone().find(has_failed) else { return Some(Ok(verdict)) };
+                    let reason = "it has failed with these inputs".to_owned();
+                    closest = Some((Unshareable::Reported(reason).into(), at));
+                    break;
+                }
                 Some(Err(refusal))
                     if closest.as_ref().is_none_or(|(it, _)| refusal.is_closer(it)) =>
                 {
@@ -187,9 +205,15 @@ impl TeamVerdicts<'_> {
         })
     }
 
-    fn check(&mut self, at: usize, id: Digest, name: &str) -> Option<Result<TeamVerdict, Refusal>> {
+    fn check(
+        &mut self,
+        at: usize,
+        id: Digest,
+        is_wanted: impl Fn(&Shared) -> bool,
+    ) -> Option<Result<TeamVerdict, Refusal>> {
         let (member, Snapshot { identity, parts, tests }) = &self.snapshots[at];
-        let Shared { is_skipped, time, parts: positions } = tests.get(&id)?;
+        let Shared { is_skipped, date, time, parts: positions, .. } =
+            tests.get(&id).filter(|it| is_wanted(it))?;
         let positions = match positions {
             Ok(positions) => positions,
             Err(reason) => return Some(Err(Unshareable::Reported(printable(reason)).into())),
@@ -206,7 +230,7 @@ impl TeamVerdicts<'_> {
         };
         let mut check = || {
             for part in [first, own] {
-                part.check_dependencies(identity, &self.identity, function_of(name))?;
+                part.check_dependencies(identity, &self.identity)?;
             }
             // No file shows why a test was skipped.
             let differs = |dependency: &HostDependency| {
@@ -226,14 +250,9 @@ impl TeamVerdicts<'_> {
                 Some(change) => return Err(Unshareable::of_error(change).into()),
                 None => {}
             }
-            Ok(TeamVerdict { member: member.clone(), is_skipped: *is_skipped, time: *time, inputs })
+            let (is_skipped, date, time) = (*is_skipped, *date, *time);
+            Ok(TeamVerdict { member: member.clone(), is_skipped, date, time, inputs })
         };
         Some(check())
     }
-}
-
-/// Returns the name of the function in the name of a test, without its class and its parameters.
-fn function_of(test: &str) -> &str {
-    let (_, rest) = test.split_once("::").unwrap_or(("", test));
-    rest.split('[').next().and_then(|path| path.rsplit("::").next()).unwrap_or(rest)
 }

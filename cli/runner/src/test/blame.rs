@@ -3,18 +3,20 @@
 //! | end of the shard | consequence |
 //! |---|---|
 //! | in a test | that test fails, and those after it run again |
-//! | the same, by the time limit | if it was not the first, it runs again, too: others have used some of its time |
-//! | a failure that no test explains | both halves run again, until one test is left, which fails |
+//! | the same, by the time limit | if it was not the first, it runs again, too: others may have used some of its time |
+//! | a failure that no test explains | both halves run again, until one [unit](units) is left, whose tests fail |
 //! | before the first test | all tests fail |
 
 use std::collections::BTreeMap;
 
 use super::kind::{Case, Test, Transcript, Verdict, for_people};
+use super::shards::units;
 
 /// End of the command of a shard.
 pub(super) struct ShardEnd<'a> {
     /// Description of its end, unless that is a success.
     pub(super) failure: Option<String>,
+    /// It has reached a time limit that is meant for one test.
     pub(super) is_timed_out: bool,
     pub(super) output: &'a str,
 }
@@ -50,14 +52,16 @@ pub(super) fn assign(
     let is_stray = transcript.has_stray_failure || end.failure.is_some() && !is_explained;
     let is_one_file = shard.iter().all(|at| tests[*at].file == tests[shard[0]].file);
     if is_stray || ended.is_empty() {
-        if shard.len() > 1 && !(ended.is_empty() && is_one_file) {
-            let (first, second) = shard.split_at(shard.len() / 2);
-            return Blame { halves: vec![first.to_vec(), second.to_vec()], ..Blame::default() };
+        let units = Vec::from_iter(units(tests, shard));
+        if units.len() > 1 && !(ended.is_empty() && is_one_file) {
+            let (first, second) = units.split_at(units.len() / 2);
+            return Blame { halves: vec![first.concat(), second.concat()], ..Blame::default() };
         }
         let when = if ended.is_empty() { "before the test began" } else { "outside of the test" };
         let output = noted(for_people(end.output), &format!("{how} {when}"));
-        let ended =
-            shard.iter().map(|at| (*at, Case { output: output.clone(), ..Case::default() }));
+        let section = ended.last().map_or(0, |(_, case)| case.section);
+        let case = Case { output, section, ..Case::default() };
+        let ended = shard.iter().map(|at| (*at, case.clone()));
         return Blame { ended: ended.collect(), ..Blame::default() };
     }
     if end.is_timed_out {

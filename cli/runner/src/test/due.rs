@@ -41,12 +41,6 @@ impl Run<'_> {
             options.remember_failures
                 || submitted.as_ref().is_some_and(|all| !all.contains(&*test.name))
         };
-        // Alone, a test might pass only because another one has not changed the state of their module.
-        let failed_files = record.files_with_failures(positions);
-        let beside_failure = |test: &Test| {
-            (!is_remembered(test) && failed_files.contains(test.file.as_ref()?))
-                .then_some(Reason::BesideFailure)
-        };
         let lacks_part = |test: &Test| {
             let last = record.runs.get(&test.name)?;
             let is_lost = merges && !last.has_part(self.store)
@@ -57,38 +51,35 @@ impl Run<'_> {
             true => Some(Reason::Asked),
             false => record
                 .reason_to_run(&tests[*at], is_remembered(&tests[*at]), checker)
-                .or_else(|| beside_failure(&tests[*at]))
                 .or_else(|| misses_variable(&tests[*at]))
                 .or_else(|| lacks_part(&tests[*at])),
         };
         let (mut known, mut due, mut reasons) =
             (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
-        // A test that has changed may leave another state to those after it in its file.
-        let mut changes = BTreeMap::new();
+        let last = |at: &usize| record.runs.get(&tests[*at].name);
+        let has_failed = |at: &usize| last(at).is_some_and(|it| it.verdict == Verdict::Failed);
+        // These run here in the end, and cannot be reused.
+        let mut bound = Vec::new();
         for unit in shards::units(tests, positions) {
-            let file = tests[unit[0]].file.as_ref();
-            match unit.iter().find_map(&mut reason).or_else(|| changes.get(file?).cloned()) {
-                Some(reason) => {
-                    if let (Some(file), Reason::Changed(_)) = (file, &reason) {
-                        changes.insert(file, reason.clone());
-                    }
-                    due.extend(unit);
-                    reasons
-                        .entry(reason)
-                        .or_default()
-                        .extend(unit.iter().map(|at| tests[*at].name.clone()));
-                }
-                None => known.extend(unit),
+            let Some(reason) = unit.iter().find_map(&mut reason) else {
+                known.extend(unit);
+                continue;
+            };
+            for at in unit {
+                let is_beside = reason == Reason::Failed && !has_failed(at);
+                let reason = if is_beside { Reason::BesideFailure } else { reason.clone() };
+                reasons.entry(reason).or_default().push(tests[*at].name.clone());
+            }
+            due.extend(unit);
+            if unit
+                .iter()
+                .any(|at| has_failed(at) || last(at).is_some_and(|it| it.has_lasting_reason))
+            {
+                bound.extend(unit);
             }
         }
-        // These run here in the end, and cannot be reused.
-        let is_bound = |at: &&usize| {
-            let last = record.runs.get(&tests[**at].name);
-            let is_red = tests[**at].file.as_ref().is_some_and(|it| failed_files.contains(it));
-            is_red || last.is_some_and(|it| it.has_lasting_reason || it.verdict == Verdict::Failed)
-        };
         if !options.no_memo && options.repeat.is_none() && matches!(stage, Stage::Whole) {
-            let vain = due.iter().filter(is_bound).filter(|at| {
+            let vain = bound.iter().filter(|at: &&usize| {
                 let test = &tests[**at];
                 record.is_watched_in_vain(test, checker) && misses_variable(test).is_none()
             });
@@ -114,8 +105,6 @@ impl Run<'_> {
             run.suite.kind.runs_several().then(|| shards::start_of(tests, record.listing_time));
         run.shards =
             Shards::new(tests, &due, start, |test| Some(record.runs.get(&test.name)?.time));
-        let has_passed = |at: &usize| record.runs[&tests[*at].name].verdict == Verdict::Passed;
-        run.reused = known.iter().copied().filter(has_passed).collect();
         known.into_iter().try_for_each(|at| self.conclude(suite, at))
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use mesh_protocol::limits;
-use mesh_recorder::{ChangedInput, InputChecker, Inputs, Use};
+use mesh_recorder::{ChangedInput, InputChecker, Inputs, RunDate, Use};
 use mesh_store::{BuildError, Store};
 
 use super::kind::{Test, Verdict};
@@ -19,12 +19,14 @@ const VERDICTS_MAX: usize = 50_000;
 impl LastRun {
     /// Returns the first of its inputs that has changed, if they are known.
     pub(super) fn change(&self, checker: &mut InputChecker) -> Option<ChangedInput> {
-        checker.changed_until(self.inputs.as_ref().ok()?, self.step.unwrap_or(u32::MAX))
+        checker.changed(self.inputs.as_ref().ok()?)
     }
 
-    /// Returns true if its inputs are known, and have not changed.
+    /// Returns true if it has not expired, and its inputs are known and have not changed.
     pub(super) fn holds(&self, checker: &mut InputChecker) -> bool {
-        self.inputs.is_ok() && self.change(checker).is_none()
+        self.date.lasts_until(RunDate::now())
+            && self.inputs.is_ok()
+            && self.change(checker).is_none()
     }
 
     /// Returns the inputs with which a test need not run again.
@@ -44,7 +46,8 @@ impl Record {
             self.set_tests(state.tests);
             (self.listing, self.listing_time, self.one_piece) =
                 (state.listing, state.listing_time, state.one_piece);
-            (self.is_mergeable, self.remarks) = (state.is_mergeable, state.remarks);
+            (self.is_mergeable, self.remarks, self.failures_max) =
+                (state.is_mergeable, state.remarks, state.failures_max);
         }
         let edits = checker.edits(&self.listing?);
         if std::mem::replace(&mut self.edits, edits) != edits {
@@ -71,8 +74,7 @@ impl Record {
     }
 
     /// Keeps what this call has replaced of the record `before`.
-    pub(super) fn keep_earlier(&mut self, mut before: Self, checker: &mut InputChecker) {
-        before.beside_failures().iter().for_each(|name| _ = before.runs.remove(name));
+    pub(super) fn keep_earlier(&mut self, before: Self) {
         let mut counts = BTreeMap::new();
         let (mut listings, mut total) = (0, 0);
         let mut states = std::mem::take(&mut self.earlier);
@@ -82,11 +84,8 @@ impl Record {
             state.runs.retain(|name, run| {
                 let Some(inputs) = run.reusable() else { return false };
                 let last = self.runs.get(name).filter(|_| is_comparable);
-                // A test that has failed with these inputs, or was flaky, must not pass again without a run.
-                let is_refuted = self.ran.contains(name)
-                    && last.is_some_and(|last| last.reusable().is_none())
-                    && run.holds(checker);
-                let is_kept = !is_refuted && last.and_then(LastRun::reusable) != Some(inputs);
+                let is_kept = run.date.lasts_until(self.date)
+                    && last.and_then(LastRun::reusable) != Some(inputs);
                 let count = counts.entry(name.clone()).or_insert(1);
                 *count += usize::from(is_kept);
                 is_kept && *count <= limits::RESULTS_KEPT
@@ -128,7 +127,7 @@ pub fn forget(store: &Store, path: &Path) -> Result<usize, BuildError> {
         let named = runs.filter(|(_, run)| run.inputs.as_ref().is_ok_and(&mut reads_it));
         let named = BTreeSet::from_iter(named.map(|(name, _)| name.clone()));
         total += named.len();
-        if !named.is_empty() {
+        if record.failures.forget(reads_it) || !named.is_empty() {
             for name in &named {
                 record.runs.entry(name.clone()).and_modify(|it| it.inputs = Err(Rerun::Forgotten));
                 record.earlier.iter_mut().for_each(|state| drop(state.runs.remove(name)));

@@ -12,9 +12,9 @@
 mod blame;
 mod due;
 mod error;
+mod failures;
 mod history;
 mod kind;
-mod lanes;
 mod options;
 mod output;
 mod piece;
@@ -46,8 +46,8 @@ use mesh_store::Store;
 use self::blame::ShardEnd;
 pub use self::error::TestError;
 pub use self::history::forget;
+use self::kind::{Case, SUCCESS, Suite, Test};
 pub use self::kind::{SKIPPED, Verdict};
-use self::kind::{SUCCESS, Suite, Test};
 pub use self::options::TestOptions;
 use self::output::{OUTPUT_BYTES_MAX, listing_of, output_of, shortened};
 use self::piece::Piece;
@@ -83,8 +83,8 @@ struct SuiteRun {
     withheld: WithheldVariables,
     /// Tests that run again although nothing has changed, and for which watching would only take time.
     unwatched: BTreeSet<usize>,
-    /// Tests that have passed before, and do not run in this call.
-    reused: BTreeSet<usize>,
+    /// Number of its tests that were reported as failed.
+    failed: usize,
     warnings: Warnings,
 }
 
@@ -165,7 +165,7 @@ pub async fn build_and_execute(
                 attempts,
                 withheld,
                 unwatched: BTreeSet::new(),
-                reused: BTreeSet::new(),
+                failed: 0,
                 warnings: Warnings::default(),
             })
         });
@@ -230,6 +230,7 @@ impl Run<'_> {
             self.recall_verdicts(&selected, &mut checker);
         }
         for (suite, positions) in selected.iter().enumerate() {
+            self.suites[suite].record.find_suspects(positions, self.store, &mut checker);
             self.suites[suite].set_limit();
             self.suites[suite].merges = self.can_merge(&self.suites[suite], stage);
             match self.suites[suite].one_piece().cloned() {
@@ -272,7 +273,8 @@ impl Run<'_> {
     /// Lists the tests of the suites whose lists may have changed.
     async fn list(&mut self) -> Result<(), TestError> {
         let mut checker = self.checker();
-        for (at, SuiteRun { suite, record, withheld, .. }) in self.suites.iter_mut().enumerate() {
+        for (at, run) in self.suites.iter_mut().enumerate() {
+            let SuiteRun { record, withheld, .. } = run;
             let known =
                 (!self.options.no_memo).then(|| record.recall_listing(&mut checker)).flatten();
             let known =
@@ -280,7 +282,11 @@ impl Run<'_> {
             match known.filter(|inputs| !withheld.are_missed(self.store, inputs)) {
                 Some(inputs) => self.pool.expect(|| inputs.footprint(self.store)),
                 None => self.pool.submit(
-                    Shard::new(at, Vec::new()).task(suite.listing.clone(), self.options),
+                    run.task(
+                        Shard::new(at, Vec::new()),
+                        run.suite.listing.words.clone(),
+                        self.options,
+                    ),
                     Need::Here,
                 ),
             }
@@ -301,6 +307,7 @@ impl Run<'_> {
             run.record.remarks = run.suite.kind.remarks(&output).put(self.store)?;
             run.record.one_piece = run.suite.kind.reason_for_one_piece(&output);
             run.record.is_mergeable = run.suite.kind.is_mergeable(&output);
+            run.record.failures_max = run.suite.kind.failures_max(&output);
             let mut tests = match (end.code, run.suite.kind.without_list()) {
                 (0, _) => run.suite.kind.tests(&output),
                 (_, Some(whole)) => vec![whole],
@@ -352,9 +359,10 @@ impl Run<'_> {
 
     /// Runs the shards that wait. With `makes_more`, runs all other tests, too.
     async fn run_shards(&mut self, makes_more: bool) -> Result<(), TestError> {
-        let fails_fast = self.fails_fast();
         loop {
-            if fails_fast && self.code != SUCCESS && !self.pool.is_halted() {
+            let is_over = self.fails_fast() && self.code != SUCCESS
+                || self.suites.iter().any(SuiteRun::has_enough_failures);
+            if is_over && !self.pool.is_halted() {
                 self.pool.stop().await;
             }
             self.start_shards(makes_more);
@@ -368,13 +376,11 @@ impl Run<'_> {
             let is_last = self.waiting.is_empty()
                 && self.suites.iter().all(|run| run.shards.urgency().is_none());
             // A test that was interrupted has not failed.
-            match self.pool.next_placed(is_last).await?.filter(|_| !self.pool.is_halted()) {
-                Some((finished, place)) if finished.task.tag.lanes.is_empty() => {
-                    self.seats.leave(finished.task.tag.seat.number);
-                    self.on_end(finished, place)?;
-                }
-                Some((finished, place)) => self.on_end_of_lanes(finished, place)?,
-                None => {}
+            if let Some((finished, place)) =
+                self.pool.next_placed(is_last).await?.filter(|_| !self.pool.is_halted())
+            {
+                self.seats.leave(finished.task.tag.seat.number);
+                self.on_end(finished, place)?;
             }
         }
     }
@@ -427,48 +433,53 @@ impl Run<'_> {
             self.enqueue(shard, way);
             return Ok(());
         }
-        // A test may rely on one before it in its file, which a plain run would not leave out.
-        let failed = blame.ended.iter().filter(|(_, case)| case.verdict == Some(Verdict::Failed));
-        let prelude = run.reused_before(failed.map(|(at, _)| *at));
-        if shard.prelude.is_empty() && !prelude.is_empty() {
-            let tests = &run.record.tests;
-            let files = BTreeSet::from_iter(prelude.iter().map(|at| &tests[*at].file));
-            let again = blame.ended.extract_if(.., |(at, _)| files.contains(&tests[*at].file));
-            let again = Vec::from_iter(BTreeSet::from_iter(again.map(|(at, _)| at)));
-            self.enqueue(Shard { prelude, ..Shard::new(suite, again) }, Way::Here);
-        }
-        let run = &self.suites[suite];
         // A test may have missed something in the sandbox that this machine has.
-        let doubted = blame.ended.extract_if(.., |(at, case)| {
+        let is_doubted = |(at, case): &&(usize, Case)| {
             place == Place::Elsewhere
                 && case.verdict == Some(Verdict::Skipped)
                 && run.might_run_here(*at)
-        });
-        let mut doubted = Vec::from_iter(doubted.map(|(at, _)| at));
+        };
+        let doubted = blame.ended.iter().filter(is_doubted).map(|(at, _)| *at);
+        let doubted = run.with_tied(&shard.tests, &doubted.collect());
         if !doubted.is_empty() {
-            doubted.sort_unstable();
-            self.enqueue(Shard::new(suite, doubted), Way::Here);
+            blame.ended.retain(|(at, _)| !doubted.contains(at));
+            blame.left.retain(|at| !doubted.contains(at));
+            self.enqueue(Shard::new(suite, Vec::from_iter(doubted)), Way::Here);
         }
+        let selects_all = self.selects_all();
         let run = &mut self.suites[suite];
+        let units = shards::units(&run.record.tests, &shard.tests);
+        let partial = units.filter(|unit| !shards::is_whole(&run.record.tests, unit));
+        let partial = BTreeSet::from_iter(partial.flatten().copied());
         blame.ended.iter().for_each(|(at, _)| _ = run.unwatched.remove(at));
         run.shards.fixed.extend(blame.halves);
-        run.shards.put_back(&run.record.tests, &blame.left);
         let mean = time.div_f64(blame.ended.len().max(1) as f64);
-        let (mut ended, mut retried, mut parts) = (Vec::new(), Vec::new(), PartWriter::default());
+        let (mut ended, mut again, mut parts) =
+            (Vec::new(), BTreeSet::new(), PartWriter::default());
         for (at, case) in blame.ended {
             let before = run.record.runs.get(&run.record.tests[at].name);
             let same = before.filter(|it| shard.repeats && Some(it.verdict) == case.verdict);
-            let inputs = match end.sections.get(case.section) {
-                _ if case.verdict.is_none() => Err(Rerun::Unfinished),
-                _ if let Some(same) = same => same.inputs.clone(),
+            let seen = match end.sections.get(case.section) {
+                _ if let Some(before) = before.filter(|_| shard.repeats) => before.inputs.clone(),
                 _ if shard.has_withheld => Err(Rerun::Withheld),
                 Some(inputs) => inputs.clone().map_err(Rerun::Uncacheable),
                 None => Err(Rerun::without_section(end)),
             };
-            let step = same.map_or(case.step, |it| it.step);
+            let is_late = self.options.timeout.is_some_and(|limit| case.time >= Some(limit));
+            let inputs = match case.verdict {
+                None => Err(Rerun::Unfinished),
+                Some(Verdict::Failed) if is_late => Err(Rerun::Unfinished),
+                Some(_) if partial.contains(&at) => Err(Rerun::Partial),
+                Some(_) if shard.repeats && same.is_none() => Err(Rerun::Flaky),
+                Some(_) => seen.clone(),
+            };
             let has_lasting_reason = same.is_some_and(|it| it.has_lasting_reason)
                 || inputs.as_ref().is_err_and(Rerun::is_lasting);
             let verdict = case.verdict.unwrap_or(Verdict::Failed);
+            // The tests after a crash lack the state of those before it.
+            if verdict == Verdict::Failed && !(selects_all && partial.contains(&at)) {
+                run.record.note_failure(at, seen.ok());
+            }
             let output =
                 if verdict == Verdict::Failed { shortened(case.output) } else { String::new() };
             let time = case.time.map_or(mean, |own| own.min(time));
@@ -479,34 +490,34 @@ impl Run<'_> {
                 output,
                 member: member.cloned(),
                 part,
-                step,
+                date: shard.date.unwrap_or(run.record.date),
                 remarks: case.remarks.put(self.store)?,
                 inputs,
                 has_lasting_reason,
                 session: Default::default(),
             };
             let Attempts { runs, failures, .. } = *run.add(at, last);
-            ended.push((at, runs));
-            retried.extend((failures == runs && runs <= self.options.retries).then_some(at));
-        }
-        // Alone, a test might pass only because another one has not changed the state of their module.
-        let file_of = |at: &usize| run.record.tests[*at].file.as_ref();
-        let files = BTreeSet::from_iter(retried.iter().filter_map(file_of));
-        let (mut again, mut concluded) = (Vec::new(), Vec::new());
-        for (at, runs) in ended {
-            let is_retried =
-                retried.contains(&at) || file_of(&at).is_some_and(|it| files.contains(it));
-            match is_retried || self.options.repeat.is_some_and(|count| runs < count) {
-                true => again.push(at),
-                false => concluded.push(at),
+            ended.push(at);
+            let is_retried = failures == runs && runs <= self.options.retries;
+            if is_retried || self.options.repeat.is_some_and(|count| runs < count) {
+                again.insert(at);
             }
         }
-        run.shards.fixed.extend(Some(again).filter(|again| !again.is_empty()));
-        concluded.into_iter().try_for_each(|at| self.conclude(suite, at))
+        // Alone, a test might pass only because another one has not changed the state of their module.
+        let again = run.with_tied(&shard.tests, &again);
+        ended.retain(|at| !again.contains(at));
+        blame.left.retain(|at| !again.contains(at));
+        run.shards.put_back(&run.record.tests, &blame.left);
+        run.shards.fixed.extend((!again.is_empty()).then(|| Vec::from_iter(again)));
+        ended.into_iter().try_for_each(|at| self.conclude(suite, at))
     }
 
     /// Reports a test that does not run again.
     fn conclude(&mut self, suite: usize, at: usize) -> Result<(), TestError> {
+        // The runner would have stopped before this test.
+        if self.suites[suite].has_enough_failures() {
+            return Ok(());
+        }
         let name = self.suites[suite].record.tests[at].name.clone();
         self.remark(suite, &name, self.suites[suite].record.runs[&name].remarks)?;
         let run = &mut self.suites[suite];
@@ -519,7 +530,7 @@ impl Run<'_> {
             verdict => verdict,
         };
         if verdict == Verdict::Failed {
-            self.code = run.suite.kind.failure_code();
+            (self.code, run.failed) = (run.suite.kind.failure_code(), run.failed + 1);
         }
         self.events.emit(Event::TestConcluded(TestResult {
             suite: run.suite.name.clone(),
@@ -540,12 +551,14 @@ impl SuiteRun {
         positions.iter().map(|at| &self.record.tests[*at]).collect()
     }
 
-    /// Returns the reused tests that precede these in their files.
-    fn reused_before(&self, positions: impl Iterator<Item = usize>) -> Vec<usize> {
-        let file_of = |at: usize| self.record.tests[at].file.as_ref();
-        let last = BTreeMap::from_iter(positions.filter_map(|at| Some((file_of(at)?, at))));
-        let precedes = |at: &usize| file_of(*at).and_then(|it| last.get(it)) > Some(at);
-        self.reused.iter().copied().filter(precedes).collect()
+    /// Returns some tests of a shard, and those in it that they are tied to.
+    fn with_tied(&self, shard: &[usize], some: &BTreeSet<usize>) -> BTreeSet<usize> {
+        let units = shards::units(&self.record.tests, shard);
+        units.filter(|unit| unit.iter().any(|at| some.contains(at))).flatten().copied().collect()
+    }
+
+    fn has_enough_failures(&self) -> bool {
+        self.record.failures_max.is_some_and(|count| self.failed >= count)
     }
 
     fn set_limit(&mut self) {
@@ -563,6 +576,7 @@ impl SuiteRun {
     fn might_run_here(&self, at: usize) -> bool {
         let last = self.record.runs.get(&self.record.tests[at].name);
         self.suite.kind.skips_at_run_time()
+            && !self.record.tests[at].is_marked
             && !last.is_some_and(|it| it.verdict == Verdict::Skipped && it.member.is_none())
     }
 
@@ -572,6 +586,7 @@ impl SuiteRun {
         let transcript = runner.transcript(&self.tests(shard), output, code);
         // If a command is one test, its status is the verdict.
         let has_failed = code.is_none_or(|code| code != 0 && runner.runs_several());
+        let is_timed_out = is_timed_out && !runner.limits_time();
         let end = ShardEnd { failure: has_failed.then(|| end.status()), is_timed_out, output };
         blame::assign(&self.record.tests, shard, transcript, &end)
     }
@@ -584,10 +599,10 @@ impl SuiteRun {
             attempts.failures += 1;
             attempts.output.clone_from(&run.output);
         }
-        if (1..attempts.runs).contains(&attempts.failures) {
+        if run.verdict == Verdict::Failed && attempts.failures < attempts.runs {
             run.inputs = Err(Rerun::Flaky);
         }
-        self.shards.measure(&self.record.tests[at], run.time);
+        self.shards.measure(run.time);
         self.record.add(self.record.tests[at].name.clone(), run);
         attempts
     }

@@ -25,9 +25,6 @@ pub(super) const OUTSIDE: &str = "(whole suite)";
 /// Lowest exit status that shells and timeout(1) use for themselves.
 const TIMED_OUT: u8 = 124;
 
-/// Maximum time limit, which the clock can still add to the present.
-const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
-
 /// The tests of a suite that run in one piece.
 pub(super) struct Piece {
     positions: Vec<usize>,
@@ -46,10 +43,7 @@ impl Piece {
     pub(super) fn task(&self, run: &SuiteRun, shard: Shard, options: &TestOptions) -> Task<Shard> {
         let words =
             run.suite.kind.run_in_one_piece(&run.tests(&shard.tests), self.is_complete, options);
-        let count = u32::try_from(shard.tests.len()).unwrap_or(u32::MAX).saturating_add(1);
         let mut task = run.task(shard, words, options);
-        task.options.timeout =
-            options.timeout.map(|each| each.saturating_mul(count).min(TIMEOUT_MAX));
         // Nobody needs to follow the system calls of a command whose verdicts are not remembered.
         task.options.has_network |= run.one_piece().is_some();
         task
@@ -86,6 +80,14 @@ impl Run<'_> {
         let wanted = (!piece.is_complete).then_some(&tests[..]);
         let cases = cases_of(transcript, wanted, failure.as_deref(), &output);
         piece.runs += 1;
+        let seen = end.sections.first().and_then(|it| it.clone().ok());
+        let failed = cases.iter().filter(|case| is_failed(case)).map(|case| &case.name);
+        let failed = BTreeSet::from_iter(failed);
+        for at in piece.positions.iter().copied() {
+            if failed.contains(&run.record.tests[at].name) {
+                run.record.note_failure(at, seen);
+            }
+        }
         let mut has_failed = false;
         for case in &cases {
             let attempts = piece.attempts.entry(case.name.clone()).or_default();
@@ -137,7 +139,7 @@ impl Run<'_> {
                 output: output.clone(),
                 member: member.clone(),
                 part: None,
-                step: None,
+                date: run.record.date,
                 remarks: None,
                 has_lasting_reason: false,
                 session: Default::default(),

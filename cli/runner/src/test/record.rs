@@ -9,13 +9,15 @@ use std::time::Duration;
 use mesh_protocol::disclosure::{is_of_session, leads_to_service};
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_recorder::{
-    InputChecker, Inputs, RecordOptions, RecordedCommand, Role, Unshared, VariableFingerprints,
+    InputChecker, Inputs, RecordOptions, RecordedCommand, Role, RunDate, Unshared,
+    VariableFingerprints,
 };
 use mesh_store::{BuildError, Store, files};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Reason;
+use super::failures::{Failures, Surroundings};
 use super::kind::{Test, Verdict};
 use super::rerun::Rerun;
 
@@ -39,7 +41,7 @@ pub(super) struct Record {
     pub(super) surroundings: Option<Digest>,
     /// The same without the environment, and the fingerprints of that.
     #[serde(skip_serializing_if = "Option::is_none")]
-    variables: Option<(Digest, VariableFingerprints)>,
+    variables: Option<Surroundings>,
     pub(super) tests: Vec<Test>,
     /// Inputs and duration of the command that listed them.
     pub(super) listing: Option<Inputs>,
@@ -52,7 +54,16 @@ pub(super) struct Record {
     pub(super) one_piece: Option<String>,
     /// That reason is a report which can also be [merged](super::reports).
     pub(super) is_mergeable: bool,
+    /// Number of failures that end a run.
+    pub(super) failures_max: Option<usize>,
     pub(super) runs: BTreeMap<String, LastRun>,
+    pub(super) failures: Failures,
+    /// Positions of the selected tests that have failed with the inputs of this call, by their names.
+    #[serde(skip)]
+    suspects: BTreeMap<String, usize>,
+    /// The date of this call.
+    #[serde(skip)]
+    pub(super) date: RunDate,
     /// Tests whose last runs this member may publish.
     pub(super) shared: BTreeSet<String>,
     /// [Earlier states](super::history), the latest first.
@@ -89,9 +100,9 @@ pub(super) struct LastRun {
     /// Its [remarks](super::remarks).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) remarks: Option<ValueName>,
-    /// Its step in its process. Code that only later steps have entered does not concern it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) step: Option<u32>,
+    /// Releases up to 0.4.0 have none, so that their verdicts have expired.
+    #[serde(default)]
+    pub(super) date: RunDate,
     /// Inputs with which the verdict holds, or the reason why the test has to run again.
     pub(super) inputs: Result<Inputs, Rerun>,
     /// That reason [lasts](Rerun::is_lasting). Its stored text does not tell.
@@ -116,8 +127,10 @@ impl Record {
             .or_else(|| serde_json::from_slice(&released()?).ok())
             .unwrap_or_default();
         let earlier = std::mem::take(&mut record.earlier);
-        record =
-            Self { key: Some(name), earlier, before: Some(Box::new(record.clone())), ..record };
+        let mut failures = std::mem::take(&mut record.failures);
+        failures.drop_collected(store);
+        let (before, date) = (Some(Box::new(record.clone())), RunDate::now());
+        record = Self { key: Some(name), earlier, failures, before, date, ..record };
         let mut command = listing.clone();
         let mut session = listing.environment.clone();
         session.retain(|name, _| is_of_session(&name.to_string_lossy()));
@@ -194,6 +207,14 @@ impl Record {
             None => Some(Reason::New),
             Some(run) if run.verdict == Verdict::Failed && !keeps_failures => Some(Reason::Failed),
             Some(LastRun { inputs: Err(reason), .. }) => Some(Reason::Doubt(reason.to_string())),
+            Some(run) if !run.date.lasts_until(self.date) => {
+                Some(Reason::Doubt(Rerun::Expired.to_string()))
+            }
+            Some(run)
+                if run.verdict != Verdict::Failed && self.suspects.contains_key(&test.name) =>
+            {
+                Some(Reason::Doubt(Rerun::Flaky.to_string()))
+            }
             Some(run @ LastRun { session, .. }) => {
                 let other = session.iter().find(|(name, it)| self.session.get(name) != it.as_ref());
                 let variable = other.map(|(name, _)| format!("the variable {name} has changed"));
@@ -210,41 +231,47 @@ impl Record {
         })
     }
 
-    /// Returns the files of those tests at these positions whose last run failed.
-    pub(super) fn files_with_failures(&self, positions: &[usize]) -> BTreeSet<&String> {
-        let has_failed = |test: &&Test| {
-            self.runs.get(&test.name).is_some_and(|run| run.verdict == Verdict::Failed)
-        };
-        positions
-            .iter()
-            .map(|at| &self.tests[*at])
-            .filter(has_failed)
-            .flat_map(|test| &test.file)
-            .collect()
+    /// Finds those tests at these positions that have failed with their present inputs.
+    pub(super) fn find_suspects(
+        &mut self,
+        positions: &[usize],
+        store: &Store,
+        checker: &mut InputChecker,
+    ) {
+        let Some(around) = &self.variables else { return };
+        let mut is_suspect = self.failures.test_of_suspects(around, store, checker);
+        let found =
+            positions.iter().map(|at| (&self.tests[*at], *at)).filter(|it| is_suspect(it.0));
+        self.suspects = found.map(|(test, at)| (test.name.clone(), at)).collect();
     }
 
-    /// Returns the tests in files with a failure. One that has passed may have caused it, so that nobody may reuse its
-    /// verdict and run the failed one alone.
-    pub(super) fn beside_failures(&self) -> Vec<String> {
-        let files = self.files_with_failures(&Vec::from_iter(0..self.tests.len()));
-        let is_beside = |test: &&Test| test.file.as_ref().is_some_and(|it| files.contains(it));
-        self.tests.iter().filter(is_beside).map(|test| test.name.clone()).collect()
+    /// Notes that the test at a position fails with these inputs, at least sometimes.
+    pub(super) fn note_failure(&mut self, at: usize, inputs: Option<Inputs>) {
+        self.suspects.insert(self.tests[at].name.clone(), at);
+        if let Some(around) = &self.variables {
+            self.failures.add(&self.tests[at], around, inputs);
+        }
+    }
+
+    /// Returns the inputs with which a test has last failed.
+    pub(super) fn last_failure(&self, test: &Test) -> Option<Inputs> {
+        self.failures.latest(test, self.variables.as_ref()?)
     }
 
     /// Replaces the last run of a test.
-    pub(super) fn add(&mut self, name: String, run: LastRun) {
+    pub(super) fn add(&mut self, name: String, mut run: LastRun) {
+        // A failure has often read more, such as the sources in its traceback. An edit of that mends nothing.
+        if let Some((&at, &inputs)) = self.suspects.get(&name).zip(run.reusable()) {
+            self.note_failure(at, Some(inputs));
+            run.inputs = Err(Rerun::Flaky);
+        }
         self.ran.insert(name.clone());
         self.runs.insert(name, run);
     }
 
     /// Stores the record at the end of a call, unless that has changed nothing. With `is_shared`, the runs of this call
     /// may be published.
-    pub(super) fn close(
-        &mut self,
-        store: &Store,
-        checker: &mut InputChecker,
-        is_shared: bool,
-    ) -> Result<(), BuildError> {
+    pub(super) fn close(&mut self, store: &Store, is_shared: bool) -> Result<(), BuildError> {
         let Some(before) = self.before.take() else { return Ok(()) };
         let is_listed_anew = (before.listing, &before.tests) != (self.listing, &self.tests);
         if !is_listed_anew && self.ran.is_empty() && self.recalled.is_empty() {
@@ -258,8 +285,7 @@ impl Record {
         }
         let is_general = |run: &LastRun| run.session.values().all(Option::is_none);
         self.shared.retain(|name| self.runs.get(name).is_some_and(is_general));
-        self.beside_failures().iter().for_each(|name| _ = self.shared.remove(name));
-        self.keep_earlier(*before, checker);
+        self.keep_earlier(*before);
         self.save(store)
     }
 

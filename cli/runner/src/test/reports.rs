@@ -79,6 +79,7 @@ impl Run<'_> {
             && self.selects_all()
             && runs_each_once
             && !self.fails_fast()
+            && run.record.failures_max.is_none()
             && matches!(stage, Stage::Whole)
     }
 

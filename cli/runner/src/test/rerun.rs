@@ -18,8 +18,14 @@ pub(super) enum Rerun {
     #[serde(rename = "its verdict was forgotten")]
     Forgotten,
     /// It has both failed and passed.
-    #[serde(rename = "the last run was flaky")]
+    #[serde(rename = "it has also failed with these inputs")]
     Flaky,
+    /// It has run without some of the tests that it is tied to.
+    #[serde(rename = "the last run left out tests of the same file or group")]
+    Partial,
+    /// Its date is too long ago.
+    #[serde(rename = "its verdict is a day old")]
+    Expired,
     /// Its runner has reported no verdict.
     #[serde(rename = "the last run did not end regularly")]
     Unfinished,

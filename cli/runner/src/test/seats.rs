@@ -39,8 +39,10 @@ pub(super) struct Seat {
     pub(super) cores: usize,
     /// A random number that all commands of the run have in common.
     pub(super) run: u64,
-    /// Time after which it should leave its other tests to further commands.
+    /// Time after which it should leave its other files to further commands.
     pub(super) patience: Option<Duration>,
+    /// Time limit of each of its tests.
+    pub(super) timeout: Option<Duration>,
 }
 
 /// Demands of the shards that run, by the numbers of their seats.

@@ -1,7 +1,7 @@
 //! Divides the tests of a suite into shards: the tests of one command. The machine is pure.
 //!
 //! Long tests come first, and shards get smaller towards the end, so that all cores finish together (guided
-//! self-scheduling: Polychronopoulos and Kuck, 1987). Tests that share a fixture stay together.
+//! self-scheduling: Polychronopoulos and Kuck, 1987). Tests that may share a state, such as those of a file of pytest, stay together.
 //!
 //! Nothing is known about a test before a shard has ended, and then it is too late to use the other cores. So a shard
 //! gets no more than an equal part of the tests without an estimate, and returns those for which its time is up.
@@ -27,13 +27,13 @@ const UNKNOWN: Duration = Duration::from_millis(100);
 /// Maximum size of the names in a shard. They may be one argument, of which Linux allows 128 KiB.
 const NAME_BYTES_MAX: usize = 64 * 1024;
 
-/// The same for tests in files, whose names are arguments of their own. Linux allows 2 MiB for all. Each further shard of a
-/// file would collect all its tests again.
-pub(super) const ARGUMENT_BYTES_MAX: usize = 1024 * 1024;
+/// The same for tests in files, whose names are arguments of their own. Linux allows 2 MiB for all.
+const ARGUMENT_BYTES_MAX: usize = 1024 * 1024;
 
 /// Returns the space that a test takes among the arguments, with two pointers and the ends of two words.
-pub(super) fn bytes_of(test: &Test) -> usize {
-    test.name.len() + if test.file.is_some() { 19 } else { 1 }
+fn bytes_of(test: &Test) -> usize {
+    let file = test.file.as_ref().filter(|_| !test.is_tied).map_or(0, String::len);
+    test.name.len() + file + if test.file.is_some() { 19 } else { 1 }
 }
 
 /// Tests that only run together, by their positions in the suite.
@@ -41,10 +41,23 @@ struct Unit {
     tests: Vec<usize>,
     /// Duration of their last run.
     time: Option<Duration>,
-    /// Number of their file.
-    file: Option<usize>,
-    name_bytes: usize,
-    file_bytes: usize,
+    /// Number of the tests without a duration that were queued with them.
+    new_count: usize,
+    has_file: bool,
+    bytes: usize,
+}
+
+impl Unit {
+    fn of(tests: &[Test], positions: &[usize], time: Option<Duration>) -> Self {
+        let bytes = positions.iter().map(|at| bytes_of(&tests[*at])).sum();
+        Self {
+            tests: positions.to_vec(),
+            time,
+            new_count: positions.len(),
+            has_file: tests[positions[0]].file.is_some(),
+            bytes,
+        }
+    }
 }
 
 /// Number and total duration of some tests that have run.
@@ -69,11 +82,7 @@ pub(super) struct Shards {
     start: Option<Duration>,
     /// Expected ends of the shards that run, by their first tests.
     running: BTreeMap<usize, Duration>,
-    /// Number of the tests that had no duration at first.
-    new_count: usize,
     measured: Measured,
-    files: BTreeMap<String, usize>,
-    of_files: BTreeMap<usize, Measured>,
 }
 
 /// Splits positions of tests wherever a test is not tied to the previous one.
@@ -82,6 +91,14 @@ pub(super) fn units<'p>(
     positions: &'p [usize],
 ) -> impl Iterator<Item = &'p [usize]> {
     positions.chunk_by(|one, next| one < next && tests[one + 1..=*next].iter().all(|it| it.is_tied))
+}
+
+/// Returns true if a unit has all tests that are tied to its own.
+pub(super) fn is_whole(tests: &[Test], unit: &[usize]) -> bool {
+    let next = unit[0] + unit.len();
+    unit.last() == Some(&(next - 1))
+        && (unit[0] == 0 || !tests[unit[0]].is_tied)
+        && tests.get(next).is_none_or(|it| !it.is_tied)
 }
 
 /// Estimates how long a shard takes before its first test. Like the listing, it loads all files of tests.
@@ -97,41 +114,20 @@ impl Shards {
         start: Option<Duration>,
         time_of: impl Fn(&Test) -> Option<Duration>,
     ) -> Self {
-        let mut shards = Self { start, ..Self::default() };
-        let mut files: Vec<Vec<Unit>> = Vec::new();
-        for unit in units(tests, positions) {
-            let time = unit.iter().map(|at| time_of(&tests[*at])).sum();
-            let unit = Unit { time, ..shards.unit(tests, unit) };
-            shards.new_count += if time.is_none() { unit.tests.len() } else { 0 };
-            match files.last_mut().filter(|it| unit.file.is_some() && it[0].file == unit.file) {
-                Some(file) => file.push(unit),
-                None => files.push(vec![unit]),
-            }
-        }
+        let time = |unit: &[usize]| unit.iter().map(|at| time_of(&tests[*at])).sum();
+        let mut all =
+            Vec::from_iter(units(tests, positions).map(|it| Unit::of(tests, it, time(it))));
         // A new test may be long, and is likely to fail.
-        let time = |file: &[Unit]| file.iter().map(|unit| unit.time).sum::<Option<Duration>>();
-        files.sort_by_cached_key(|file| Reverse(time(file).unwrap_or(Duration::MAX)));
-        Self { units: files.into_iter().flatten().collect(), ..shards }
-    }
-
-    fn unit(&mut self, tests: &[Test], positions: &[usize]) -> Unit {
-        let (name, next) = (tests[positions[0]].file.clone(), self.files.len());
-        Unit {
-            tests: positions.to_vec(),
-            time: None,
-            file_bytes: name.as_ref().map_or(0, String::len),
-            file: name.map(|name| *self.files.entry(name).or_insert(next)),
-            name_bytes: positions.iter().map(|at| bytes_of(&tests[*at])).sum(),
-        }
+        all.sort_by_key(|unit| Reverse(unit.time.unwrap_or(Duration::MAX)));
+        let new_count = all.iter().filter(|it| it.time.is_none()).map(|it| it.tests.len()).sum();
+        let units = all.into_iter().map(|unit| Unit { new_count, ..unit }).collect();
+        Self { units, start, ..Self::default() }
     }
 
     /// Adds the duration of a test to the estimates for those that have never run.
-    pub(super) fn measure(&mut self, test: &Test, time: Duration) {
-        let file = test.file.as_ref().and_then(|name| self.files.get(name));
-        let of_file = file.map(|file| self.of_files.entry(*file).or_default());
-        for Measured(count, total) in of_file.into_iter().chain([&mut self.measured]) {
-            (*count, *total) = (*count + 1, total.saturating_add(time));
-        }
+    pub(super) fn measure(&mut self, time: Duration) {
+        let Measured(count, total) = self.measured;
+        self.measured = Measured(count + 1, total.saturating_add(time));
     }
 
     /// Notes that a shard no longer runs.
@@ -142,23 +138,15 @@ impl Shards {
     /// Queues the tests that a shard has not begun. Their last durations no longer count.
     pub(super) fn put_back(&mut self, tests: &[Test], positions: &[usize]) {
         for unit in Vec::from_iter(units(tests, positions)).into_iter().rev() {
-            let unit = self.unit(tests, unit);
-            self.units.push_front(unit);
+            self.units
+                .push_front(Unit { new_count: positions.len(), ..Unit::of(tests, unit, None) });
         }
-    }
-
-    /// Returns the duration of a unit, if it or another test of its file has run.
-    fn known(&self, unit: &Unit) -> Option<Duration> {
-        unit.time.or_else(|| {
-            let Measured(count, total) = *self.of_files.get(&unit.file?)?;
-            Some((total / count).mul_f64(unit.tests.len() as f64))
-        })
     }
 
     fn estimate(&self, unit: &Unit) -> Duration {
         let Measured(count, total) = self.measured;
         let guess = || ((total + UNKNOWN) / (count + 1)).mul_f64(unit.tests.len() as f64);
-        self.known(unit).unwrap_or_else(guess)
+        unit.time.unwrap_or_else(guess)
     }
 
     fn time_left(&self) -> Duration {
@@ -205,20 +193,14 @@ impl Shards {
         let running: Duration = self.running.values().map(|end| end.saturating_sub(now)).sum();
         let share = (self.time_left() + running).div_f64(width as f64);
         let wanted = (share / 2).min(LONG).max(start * STARTS).min(share.max(start * 2));
-        let (mut tests, mut bytes, mut blind, mut last) = (Vec::new(), 0, 0, None);
+        let (mut tests, mut bytes, mut blind) = (Vec::new(), 0, 0);
         let (mut time, mut known_time) = (Duration::ZERO, Duration::ZERO);
         // The last unit may exceed the time. A remainder would need another wave of shards.
         while let Some(unit) = self.units.front() {
-            let known = self.known(unit);
-            bytes += unit.name_bytes;
-            // The first test of a file also describes the file.
-            bytes += if unit.file == std::mem::replace(&mut last, unit.file) {
-                0
-            } else {
-                unit.file_bytes
-            };
-            let is_full = known.is_none() && blind >= self.new_count.div_ceil(width).max(1);
-            let bytes_max = if unit.file.is_some() { ARGUMENT_BYTES_MAX } else { NAME_BYTES_MAX };
+            let known = unit.time;
+            bytes += unit.bytes;
+            let is_full = known.is_none() && blind >= unit.new_count.div_ceil(width).max(1);
+            let bytes_max = if unit.has_file { ARGUMENT_BYTES_MAX } else { NAME_BYTES_MAX };
             if !tests.is_empty() && (is_full || time >= wanted || bytes > bytes_max) {
                 break;
             }

@@ -2,15 +2,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
+use std::time::Duration;
 
 use mesh_node::driver::Place;
-use mesh_recorder::{RecordOptions, RecordedCommand, RecordedEnd, Role};
+use mesh_recorder::{RecordOptions, RecordedCommand, RecordedEnd, Role, RunDate};
 
 use super::kind::Test;
 use super::seats::{Demand, Seat};
 use super::shards::Batch;
 use super::{Run, SuiteRun, TestOptions};
 use crate::{Need, Task};
+
+/// Maximum time limit, which the clock can still add to the present.
+const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The tests of a command.
 #[derive(Clone, Debug, Default)]
@@ -19,11 +23,9 @@ pub(super) struct Shard {
     pub(super) suite: usize,
     /// Their positions in it; none for the listing.
     pub(super) tests: Vec<usize>,
-    /// Reused tests that run with them, only for their effects.
-    pub(super) prelude: Vec<usize>,
     pub(super) seat: Seat,
-    /// Its parts, if they run at the same time, each with a seat of its own.
-    pub(super) lanes: Vec<Self>,
+    /// The date of its job, if it has run before this call.
+    pub(super) date: Option<RunDate>,
     /// True if it gets the variables that the project withholds, because it reads one. It then runs here.
     pub(super) has_withheld: bool,
     /// True if it is not watched, because its tests have the inputs of their last runs unless their verdicts change.
@@ -59,14 +61,6 @@ impl Shard {
     pub(super) fn new(suite: usize, tests: Vec<usize>) -> Self {
         Self { suite, tests, ..Self::default() }
     }
-
-    pub(super) fn task(self, command: RecordedCommand, options: &TestOptions) -> Task<Self> {
-        let (has_network, timeout) = (options.has_network, options.timeout);
-        let timeout = timeout.filter(|_| !self.tests.is_empty());
-        let options =
-            RecordOptions { role: Role::Test, has_network, timeout, ..RecordOptions::default() };
-        Task { tag: self, command, options, items: Vec::new() }
-    }
 }
 
 impl Run<'_> {
@@ -75,7 +69,7 @@ impl Run<'_> {
         self.waiting.push_back(self.waiting_for(shard, way));
     }
 
-    pub(super) fn waiting_for(&self, shard: Shard, way: Way) -> Waiting {
+    fn waiting_for(&self, shard: Shard, way: Way) -> Waiting {
         let run = &self.suites[shard.suite];
         let demand = Demand::of(&run.with_needs(&shard.tests), run.limit, self.jobs);
         let repeats =
@@ -89,36 +83,22 @@ impl Run<'_> {
             self.try_start(waiting);
         }
         while makes_more && self.pool.has_room() {
-            if !self.start_in_lanes() {
-                let Some(shard) = self.next_shard(self.pool.width()) else { return };
-                self.try_start(self.waiting_for(shard, Way::Anywhere));
-            }
+            let Some(shard) = self.next_shard(self.pool.width()) else { return };
+            self.try_start(self.waiting_for(shard, Way::Anywhere));
         }
     }
 
-    fn try_start(&mut self, waiting: Waiting) {
-        let way = waiting.2;
-        if let Some(shard) = self.seat(waiting) {
-            self.start(shard, way);
-        }
-    }
-
-    /// Gives a shard a seat, or makes it wait for one.
-    pub(super) fn seat(&mut self, Waiting(shard, demand, way): Waiting) -> Option<Shard> {
+    /// Gives a shard a seat and starts it, or makes it wait for one.
+    fn try_start(&mut self, Waiting(shard, demand, way): Waiting) {
         let width = self.pool.width();
         let has_room =
             if way == Way::Anywhere { self.pool.has_room() } else { !self.pool.is_halted() };
         if !has_room || !self.seats.admits(&demand, width) {
-            self.waiting.push_back(Waiting(shard, demand, way));
-            return None;
+            return self.waiting.push_back(Waiting(shard, demand, way));
         }
         let (cores, number) = (demand.cores, self.seats.enter(demand));
         let seat = Seat { number, width: width.max(number + 1), cores, run: self.id, ..shard.seat };
-        Some(Shard { seat, ..shard })
-    }
-
-    pub(super) fn start(&mut self, shard: Shard, way: Way) {
-        let mut task = self.task_of(shard);
+        let mut task = self.task_of(Shard { seat, ..shard });
         task.options.is_unwatched = way == Way::Unwatched;
         self.pool.submit(task, if way == Way::Anywhere { Need::Anywhere } else { Need::Here });
     }
@@ -138,9 +118,8 @@ impl Run<'_> {
         if let Some(piece) = &run.piece {
             return piece.task(run, shard, self.options);
         }
-        let mut all = [&shard.prelude[..], &shard.tests].concat();
-        all.sort_unstable();
-        let words = run.suite.kind.run_at(&run.with_needs(&all), shard.seat);
+        let seat = Seat { timeout: self.options.timeout, ..shard.seat };
+        let words = run.suite.kind.run_at(&run.with_needs(&shard.tests), seat);
         run.task(shard, words, self.options)
     }
 }
@@ -158,7 +137,20 @@ impl SuiteRun {
         if shard.has_withheld || self.one_piece().is_some() && !shard.tests.is_empty() {
             command.environment.extend(self.withheld.all.clone());
         }
-        shard.task(command, options)
+        command.environment.extend(self.suite.seeds.clone());
+        // One process runs all of these tests, whatever time the first ones take.
+        let count = match self.piece.is_some() || self.suite.kind.limits_time() {
+            true => u32::try_from(shard.tests.len() + 1).unwrap_or(u32::MAX),
+            false => 1,
+        };
+        let timeout = options.timeout.filter(|_| !shard.tests.is_empty() || self.piece.is_some());
+        let options = RecordOptions {
+            role: Role::Test,
+            has_network: options.has_network,
+            timeout: timeout.map(|each| each.saturating_mul(count).min(TIMEOUT_MAX)),
+            ..RecordOptions::default()
+        };
+        Task { tag: shard, command, options, items: Vec::new() }
     }
 
     /// Returns the tests at these positions, and those that they need.

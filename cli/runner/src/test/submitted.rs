@@ -47,7 +47,8 @@ impl Run<'_> {
         if shard.len() < names.len() || !run.shards.remove(&shard) {
             return Ok(());
         }
-        match self.pool.adopt(self.task_of(Shard::new(suite, shard)), deferred)? {
+        let shard = Shard { date: Some(deferred.date), ..Shard::new(suite, shard) };
+        match self.pool.adopt(self.task_of(shard), deferred)? {
             Ok(finished) => self.on_end(finished, Place::Elsewhere)?,
             Err(task) => self.suites[suite].shards.fixed.push_back(task.tag.tests),
         }

@@ -30,12 +30,12 @@ impl Run<'_> {
     /// Stores the records, and publishes the suites of which tests have run.
     pub(super) fn keep_verdicts(&mut self) -> Result<(), BuildError> {
         let team = self.pool.recorder.team();
-        let (mut new, mut checker) = (Vec::new(), self.checker());
+        let mut new = Vec::new();
         for run in &mut self.suites {
             let key = team.map(|team| {
                 team.suite_key(&run.suite.listing).map_err(|reason| reason.to_string())
             });
-            run.record.close(self.store, &mut checker, key.as_ref().is_some_and(Result::is_ok))?;
+            run.record.close(self.store, key.as_ref().is_some_and(Result::is_ok))?;
             match key.filter(|_| !run.record.ran.is_empty()) {
                 Some(Ok(_)) => new.push(run.shared()),
                 Some(Err(reason)) => drop(self.events.emit(Event::SuiteUnshared {
@@ -108,7 +108,7 @@ impl SharedSuite<'_> {
                         time: found.time,
                         output: String::new(),
                         part: None,
-                        step: None,
+                        date: found.date,
                         remarks: None,
                         has_lasting_reason: false,
                         session: Default::default(),
@@ -128,19 +128,22 @@ impl SharedSuite<'_> {
     fn publish(&self, team: &Team) -> Result<(), BuildError> {
         let tests = self.record.tests.iter().filter(|test| self.record.shared.contains(&test.name));
         let runs = Vec::from_iter(tests.filter_map(|test| {
-            let run =
-                self.record.runs.get(&test.name).filter(|it| it.verdict != Verdict::Failed)?;
+            let run = self.record.runs.get(&test.name)?;
+            let has_failed = run.verdict == Verdict::Failed || run.inputs == Err(Rerun::Flaky);
             // A shared verdict has no room for these.
             let inputs = match run.remarks {
+                _ if has_failed => Ok(self.record.last_failure(test)?),
                 Some(_) => Err("it has warnings or output to show".to_owned()),
                 None => run.inputs.as_ref().copied().map_err(Rerun::to_string),
             };
-            Some((test, run, inputs))
+            Some((test, run, has_failed, inputs))
         }));
-        let verdicts = runs.iter().map(|(test, run, inputs)| OwnVerdict {
+        let verdicts = runs.iter().map(|(test, run, has_failed, inputs)| OwnVerdict {
             name: &test.name,
             source: source_of(test),
             is_skipped: run.verdict == Verdict::Skipped,
+            has_failed: *has_failed,
+            date: run.date,
             time: run.time,
             inputs,
         });

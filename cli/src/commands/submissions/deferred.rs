@@ -194,6 +194,7 @@ pub(super) fn resume(
         let streams = streams.get(&command.output.thunk).copied();
         command.result =
             report.zip(streams).map(|(report, streams)| RemoteResult { report, streams });
+        command.date = mesh_recorder::RunDate(submission.submitted_us / 1_000_000);
         command.thunk = store.read_thunk(command.output.thunk).ok().map(Into::into);
     }
     // The files of tests stay on their workers.

@@ -13,9 +13,6 @@
 //!              └────────────── Returned ◀┴──────────────────────┘
 //! ```
 //!
-//! The first offers may be *wide*: one command does the work of several on as many cores of one worker. It never runs
-//! here. If it comes back, or finds no worker with room, it is dropped, and its caller submits the parts.
-//!
 //! Goals: all slots of the mesh are busy as soon as commands prove long enough for the way, and no command waits for a
 //! worker at the end while a core is free here.
 
@@ -49,12 +46,6 @@ const AHEAD_MIN: usize = 2;
 
 /// Maximum number of offered commands. Each needs a connection to the node, and both have 1,024 descriptors by default.
 const OFFERED_MAX: usize = 400;
-
-/// Time for which a wide command may wait for a worker. Slots that are too few for it may be idle meanwhile.
-const WIDE_PATIENCE: Span = Span::from_s(2);
-
-/// The same once a worker has it, and may have to fetch its programs.
-const FETCH_PATIENCE: Span = Span::from_s(30);
 
 /// Number of commands that may be refused besides one for each that was accepted.
 const REFUSALS_MAX: u64 = 4;
@@ -92,8 +83,6 @@ pub enum Need {
     Anywhere,
     /// Only here.
     Here,
-    /// Only on a worker, with this many cores; see [`Offloader::wide_room`].
-    Wide(usize),
     /// Only here, on the core of its caller. It says nothing about the other commands.
     Apart,
     /// Anywhere, as a thunk. Without a node, the caller submits no more than it has cores.
@@ -188,29 +177,11 @@ pub enum Effect {
     Fail(WorkId, Recall),
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Offered {
-    cores: usize,
-    /// Time since which no worker runs it; none while one does.
-    idle_since: Option<Time>,
-    /// Its caller has made the thunk, so that workers can know of it.
-    was_posted: bool,
-    was_sent: bool,
+    is_running: bool,
     was_started: bool,
     is_withdrawn: bool,
-}
-
-impl Offered {
-    fn is_running(&self) -> bool {
-        self.idle_since.is_none()
-    }
-
-    /// Returns the time at which a wide command is taken back.
-    fn due(&self) -> Option<Time> {
-        let patience = if self.was_sent { FETCH_PATIENCE } else { WIDE_PATIENCE };
-        let waits = self.cores > 1 && self.was_posted && !self.is_withdrawn;
-        Some(self.idle_since.filter(|_| waits)? + patience)
-    }
 }
 
 /// The places of the work that has not ended. One per session.
@@ -279,22 +250,18 @@ impl Offloader {
                 self.paused_until = self.paused_until.filter(|_| slots.total <= self.slots.total);
                 self.slots = slots;
             }
-            Input::Sent(id) => {
-                self.posted.on_sent(self.now, id);
-                self.offered.entry(id).and_modify(|it| it.was_sent = true);
-            }
+            Input::Sent(id) => self.posted.on_sent(self.now, id),
             Input::Started(id) => {
                 self.posted.on_started(self.now, id);
                 self.offered.entry(id).and_modify(|it| {
-                    *it =
-                        Offered { idle_since: None, was_started: true, is_withdrawn: false, ..*it }
+                    *it = Offered { is_running: true, was_started: true, is_withdrawn: false }
                 });
             }
             Input::Stopped(id) => {
                 self.posted.on_stopped(self.now, id);
-                self.offered.entry(id).and_modify(|it| it.idle_since = Some(self.now));
+                self.offered.entry(id).and_modify(|it| it.is_running = false);
             }
-            Input::Returned(id, way) => self.on_return(id, way, effects),
+            Input::Returned(id, way) => self.on_return(id, way),
             Input::Ended(id, ending) => self.on_end(id, ending),
             Input::KeepHere => self.policy.reach = Reach::Here,
             Input::Tick => self.posted.recall_overdue(self.now, effects),
@@ -333,7 +300,7 @@ impl Offloader {
                 effects.push(Effect::Offer(id));
             }
             Need::Thunk { .. } | Need::Apart => effects.push(Effect::Run(id)),
-            Need::Anywhere | Need::Here | Need::Wide(_) => self.waiting.push_back((id, need)),
+            Need::Anywhere | Need::Here => self.waiting.push_back((id, need)),
         }
     }
 
@@ -342,16 +309,13 @@ impl Offloader {
         if self.is_alone || self.offered.get(&id).is_none_or(|it| it.is_withdrawn) {
             return effects.push(Effect::Withdraw(id));
         }
-        self.offered.entry(id).and_modify(|it| {
-            (it.was_posted, it.idle_since) = (true, it.idle_since.and(Some(self.now)));
-        });
         self.posted.post(self.now, id, Kind::Command);
     }
 
     /// Returns the number of this machine's cores on which the node may run offered work. A series of commands lends
     /// those that are idle at its end, for second copies.
     pub fn lent_cores(&self) -> u32 {
-        let running = self.offered.values().filter(|it| it.is_running()).count();
+        let running = self.offered.values().filter(|it| it.is_running).count();
         let spare = if self.policy.has_own_cores { 0 } else { self.spare_cores().min(running) };
         self.posted.lent_cores().saturating_add(u32::try_from(spare).unwrap_or(u32::MAX))
     }
@@ -385,7 +349,7 @@ impl Offloader {
         let is_probing =
             self.slots.total > 0 && self.policy.reach == Reach::Rest && !self.are_long();
         let probed = self.here.values().max().filter(|_| is_probing).map(|start| *start + PROBE);
-        self.offered.values().filter_map(Offered::due).chain(probed).chain(self.paused_until).min()
+        probed.into_iter().chain(self.paused_until).min()
     }
 
     fn start_waiting(&mut self, effects: &mut Vec<Effect>) {
@@ -401,22 +365,9 @@ impl Offloader {
         assert!(self.waiting.is_empty() || self.running() > 0, "a command waits for nothing");
     }
 
-    /// Returns the number of commands that run here or are offered. A wide one counts once for each core.
+    /// Returns the number of commands that run here or are offered.
     pub fn running(&self) -> usize {
-        self.here.len() + self.offered_cores()
-    }
-
-    fn offered_cores(&self) -> usize {
-        self.offered.values().map(|it| it.cores).sum()
-    }
-
-    /// Returns the slots that wide commands may fill now: all, if the next command would be the first one there. Later,
-    /// slots become free one by one.
-    pub fn wide_room(&self) -> Option<Slots> {
-        let is_first =
-            self.offered.is_empty() && self.waiting.is_empty() && self.accepted + self.refused == 0;
-        let has_room = !self.has_core() && self.has_room() && self.slots.fewest > 1;
-        (is_first && has_room).then(|| Slots { total: self.remote_width(), ..self.slots })
+        self.here.len() + self.offered.len()
     }
 
     fn has_core(&self) -> bool {
@@ -448,9 +399,9 @@ impl Offloader {
         self.is_halted
     }
 
-    /// Returns true if the return of an offered command needs no explanation: it was asked back, or its parts follow.
+    /// Returns true if the return of an offered command needs no explanation: it was asked back.
     pub fn is_expected_back(&self, id: WorkId) -> bool {
-        self.is_halted || self.offered.get(&id).is_some_and(|it| it.is_withdrawn || it.cores > 1)
+        self.is_halted || self.offered.get(&id).is_some_and(|it| it.is_withdrawn)
     }
 
     /// Returns the work for temporary workers, if the caller has `left` more commands.
@@ -468,20 +419,17 @@ impl Offloader {
         self.waiting.retain(|(waiting, _)| *waiting != id);
         let (was_here, offered) = (self.here.remove(&id).is_some(), self.offered.remove(&id));
         let Ending::Ran(time) = ending else { return };
-        self.accepted += offered.map_or(0, |it| it.cores as u64);
+        self.accepted += u64::from(offered.is_some());
         if was_here || self.policy.reach == Reach::All {
             self.timed = (self.timed.0 + 1, self.timed.1 + time);
         }
     }
 
-    fn on_return(&mut self, id: WorkId, way: Return, effects: &mut Vec<Effect>) {
+    fn on_return(&mut self, id: WorkId, way: Return) {
         let Some(offered) = self.offered.remove(&id) else { return };
-        if offered.cores > 1 {
-            return effects.push(Effect::Drop(id));
-        }
         let is_unclaimed = way == Return::NoResult && !offered.was_started && !offered.is_withdrawn;
         // That says nothing about the command: a worker that joins later may run it.
-        if is_unclaimed && self.offered.values().all(|it| !it.is_running()) {
+        if is_unclaimed && self.offered.values().all(|it| !it.is_running) {
             self.paused_until = Some(self.now + PAUSE);
             return self.waiting.push_back((id, Need::Anywhere));
         }
@@ -494,16 +442,11 @@ impl Offloader {
         let is_full = self.here.len() >= jobs;
         let may_leave = need == Need::Anywhere;
         let must_leave = may_leave && self.offers_all();
-        if let Need::Wide(cores) = need {
-            assert!(cores > 1, "a wide command has parts");
-            match self.may_offer() {
-                true => self.offer(id, cores, effects),
-                false => effects.push(Effect::Drop(id)),
-            }
-        } else if may_leave && (must_leave || is_full) && self.has_room_elsewhere()
+        if may_leave && (must_leave || is_full) && self.has_room_elsewhere()
             || must_leave && has_own_cores
         {
-            self.offer(id, 1, effects);
+            self.offered.insert(id, Offered::default());
+            effects.push(Effect::Offer(id));
         } else if !must_leave && !is_full || has_own_cores {
             self.here.insert(id, self.now);
             effects.push(Effect::Run(id));
@@ -512,34 +455,11 @@ impl Offloader {
         }
     }
 
-    fn offer(&mut self, id: WorkId, cores: usize, effects: &mut Vec<Effect>) {
-        let idle_since = Some(self.now);
-        self.offered.insert(
-            id,
-            Offered {
-                cores,
-                idle_since,
-                was_posted: false,
-                was_sent: false,
-                was_started: false,
-                is_withdrawn: false,
-            },
-        );
-        effects.push(Effect::Offer(id));
-    }
-
-    /// Takes back wide commands that have waited too long. Gives free cores the offered commands that no worker runs,
-    /// the latest first, once no others will follow.
+    /// Gives free cores the offered commands that no worker runs, the latest first, once no others will follow.
     fn withdraw(&mut self, effects: &mut Vec<Effect>) {
-        for (id, offered) in &mut self.offered {
-            if offered.due().is_some_and(|due| due <= self.now) {
-                offered.is_withdrawn = true;
-                effects.push(Effect::Withdraw(*id));
-            }
-        }
         let free = self.spare_cores();
         let idle =
-            self.offered.iter_mut().rev().filter(|(_, it)| !it.is_running() && !it.is_withdrawn);
+            self.offered.iter_mut().rev().filter(|(_, it)| !it.is_running && !it.is_withdrawn);
         for (id, offered) in idle.take(free) {
             offered.is_withdrawn = true;
             effects.push(Effect::Withdraw(*id));
@@ -567,13 +487,13 @@ impl Offloader {
         let share = TURNAROUND.us() * width as u64 / self.run_time().max(TURNAROUND).us();
         // Until a command has ended, the time is a lower bound, and a worker should not get two of the first ones.
         let ahead = if self.accepted == 0 { AHEAD_MIN } else { AHEAD_MIN.max(share as usize) };
-        self.offered_cores() < OFFERED_MAX.min(width + ahead)
+        self.offered.len() < OFFERED_MAX.min(width + ahead)
     }
 
     /// Returns the number of commands that workers can run. Some have not said how many slots they have.
     fn remote_width(&self) -> usize {
-        let running = self.offered.values().filter(|it| it.is_running()).map(|it| it.cores);
-        let (running, slots) = (running.sum::<usize>(), self.slots.total);
+        let running = self.offered.values().filter(|it| it.is_running).count();
+        let slots = self.slots.total;
         OFFERED_MAX.min(if running > slots { 2 * running } else { slots })
     }
 

@@ -249,47 +249,6 @@ fn calls_of_a_build_never_wait() {
     assert_eq!(is_offered, [false, false, true, true, true, false]);
 }
 
-#[test]
-fn only_the_first_offers_may_be_wide() {
-    let mut machine = Offloader::new(OffloadPolicy { jobs: 1, ..REST });
-    effects_of(&mut machine, 0, workers(8));
-    assert_eq!(machine.wide_room(), None, "a core is free here");
-    effects_of(&mut machine, 0, Input::Submit(WorkId(0), Need::Anywhere));
-    assert_eq!(machine.wide_room(), None, "the commands may be short");
-    effects_of(&mut machine, 200, Input::Tick);
-    assert_eq!(machine.wide_room(), Some(Slots { total: 8, fewest: 4 }));
-    for (id, cores) in [(1, 4), (2, 4), (3, AHEAD_MIN)] {
-        assert!(machine.has_room());
-        effects_of(&mut machine, 200, Input::Submit(WorkId(id), Need::Wide(cores)));
-        assert_eq!(machine.wide_room(), None);
-    }
-    assert_eq!((machine.has_room(), machine.running()), (false, 9 + AHEAD_MIN));
-}
-
-#[test]
-fn a_wide_command_without_a_worker_is_dropped_and_counts_against_nobody() {
-    let mut machine = Offloader::new(OffloadPolicy { jobs: 1, reach: Reach::All, ..REST });
-    let [a, b] = [0, 1].map(WorkId);
-    effects_of(&mut machine, 0, workers(8));
-    for id in [a, b] {
-        effects_of(&mut machine, 0, Input::Submit(id, Need::Wide(4)));
-    }
-    assert_eq!(machine.next_deadline(), None, "the time to make a thunk does not count");
-    for id in [a, b] {
-        effects_of(&mut machine, 0, Input::Posted(id));
-    }
-    effects_of(&mut machine, 5, Input::Sent(a));
-    assert_eq!(machine.next_deadline(), Some(Time::ZERO + WIDE_PATIENCE));
-    assert_eq!(effects_of(&mut machine, 2000, Input::Tick), [Effect::Withdraw(b)]);
-    assert_eq!(machine.next_deadline(), Some(Time::ZERO + FETCH_PATIENCE));
-    effects_of(&mut machine, 2000, Input::Started(a));
-    assert_eq!(machine.next_deadline(), None);
-    for (id, way) in [(b, Return::NoResult), (a, Return::Refused)] {
-        assert_eq!(effects_of(&mut machine, 2001, Input::Returned(id, way)), [Effect::Drop(id)]);
-    }
-    assert_eq!((machine.running(), machine.width()), (0, 8));
-}
-
 const THUNK: Need = Need::Thunk { has_devices: false };
 
 #[test]

@@ -285,6 +285,7 @@ impl Kind for Ctest {
                     locks: test.names("RESOURCE_LOCK").map(str::to_owned).collect(),
                     cores: users.max(test.get("PROCESSORS").as_u64().unwrap_or_default() as usize),
                     is_alone: test.get("RUN_SERIAL") == true,
+                    ..Test::default()
                 }
             }));
             placed.extend(group);

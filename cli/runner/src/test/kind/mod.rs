@@ -9,7 +9,6 @@ mod lines;
 mod others;
 mod pytest;
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,8 +36,12 @@ pub(super) struct Test {
     pub(super) name: String,
     /// The file that has to be loaded for it, or its definition. Tests of one file stay in their order.
     pub(super) file: Option<String>,
-    /// It shares a fixture with the previous test, so that they only run together.
+    /// It may share a state with the previous test, so that they only run together.
     pub(super) is_tied: bool,
+    /// Number of the tests in its file, if it is the first one.
+    pub(super) count: usize,
+    /// Its marks skip it on this machine, or allow it to fail.
+    pub(super) is_marked: bool,
     /// Names of the tests that run whenever it does. They set up and clean up its fixtures.
     pub(super) needs: Vec<String>,
     /// Names of things that only one command may use at a time.
@@ -74,8 +77,6 @@ pub(super) struct Case {
     pub(super) output: String,
     /// Its section of the trace.
     pub(super) section: usize,
-    /// Its step in that section, if the runner counts them.
-    pub(super) step: Option<u32>,
     pub(super) remarks: Remarks,
     /// It is no test of the list, but a file that could not be loaded.
     pub(super) is_outside: bool,
@@ -121,9 +122,9 @@ pub(super) trait Kind {
         self.run(tests)
     }
 
-    /// Returns the way to run [lanes](super::lanes), if the program has one.
-    fn lanes(&self) -> Option<&dyn Lanes> {
-        None
+    /// Returns true if that command applies the time limit of its seat to each test.
+    fn limits_time(&self) -> bool {
+        false
     }
 
     /// Parses the output of a command that runs tests. `code` is its exit status, unless a signal ended it.
@@ -147,6 +148,11 @@ pub(super) trait Kind {
     /// Returns the reason why one command has to run all tests, such as a report that it writes. `listing` is the
     /// output of the command that lists them.
     fn reason_for_one_piece(&self, _listing: &str) -> Option<String> {
+        None
+    }
+
+    /// Returns the number of failures that end the run, if the listing has one.
+    fn failures_max(&self, _listing: &str) -> Option<usize> {
         None
     }
 
@@ -216,21 +222,14 @@ pub(super) trait Kind {
     }
 }
 
-/// A kind of suite whose program can run several shards at the same time.
-pub(super) trait Lanes {
-    /// Returns the command that runs these shards, whose tests are in one file.
-    fn run_all(&self, shards: &[(Vec<&Test>, Seat)]) -> Vec<OsString>;
-
-    /// Returns the outputs of the shards that have succeeded, by their positions.
-    fn outputs(&self, output: &str) -> BTreeMap<usize, String>;
-}
-
 /// The tests of one program.
 pub(super) struct Suite {
     pub(super) name: String,
     pub(super) kind: Box<dyn Kind>,
     /// The command that lists the tests. Those that run them have the same directory and environment.
     pub(super) listing: RecordedCommand,
+    /// Further variables of these commands, which are new in each call. No verdict depends on them.
+    pub(super) seeds: Environment,
 }
 
 impl Suite {
@@ -240,7 +239,12 @@ impl Suite {
 
     fn new(name: &Path, kind: impl Kind + 'static, directory: &Path) -> Self {
         let listing = RecordedCommand::new(kind.list(), directory.to_owned());
-        Self { name: name.display().to_string(), kind: Box::new(kind), listing }
+        Self {
+            name: name.display().to_string(),
+            kind: Box::new(kind),
+            listing,
+            seeds: Environment::new(),
+        }
     }
 }
 

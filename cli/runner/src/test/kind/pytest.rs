@@ -1,8 +1,9 @@
 //! Suites of pytest 7 or newer. The package `mesh_pytest` runs it, and reports events.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsString;
 use std::fs;
+use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -10,7 +11,7 @@ use std::time::Duration;
 use mesh_recorder::{SECTION_MARK, VARIABLE_PROBE};
 use serde::Deserialize;
 
-use super::{Case, Kind, Lanes, Seat, Suite, Test, Transcript, Verdict, followed_by, for_people};
+use super::{Case, Kind, Seat, Suite, Test, Transcript, Verdict, followed_by, for_people};
 use crate::test::TestOptions;
 use crate::test::remarks::Remarks;
 
@@ -23,8 +24,8 @@ macro_rules! modules {
 /// The program for `python3 -c`: the loader of the package, and a call with its sources.
 static DRIVER: LazyLock<String> = LazyLock::new(|| {
     let mut sources = BTreeMap::from(modules!(
-        boot copies entries events hypothesis inputs inspection listing one_piece outline parts reach session shard
-        start ties whole
+        boot choice copies dates entries events hypothesis inputs inspection limit listing one_piece outline parts
+        reach session shard start ties whole
     ));
     sources.insert("variables", VARIABLE_PROBE);
     let boot = sources.remove("boot").unwrap_or_default();
@@ -36,6 +37,8 @@ const MARK_AT: usize = 3;
 
 /// Character before each event.
 pub(in crate::test) const EVENT: char = '\x1e';
+
+const HASH_SEED: &str = "PYTHONHASHSEED";
 
 /// Exit status of pytest without tests.
 const NO_TESTS: u8 = 5;
@@ -52,18 +55,14 @@ pub(super) enum Event {
     Part(String),
     /// Name of a file that could not be loaded, and the error.
     Broken(String, String),
-    /// The output of the lane at this position follows.
-    Lane(usize),
+    /// Number of failures that end the run.
+    FailuresMax(Option<usize>),
     /// The tests of another file follow.
     File,
     /// The process of that file has not ended regularly.
     Aborted,
-    /// The following tests are this step of their process.
-    Step(u32),
     /// A warning or the reason for a skip: of the last test, or of the collection.
     Note(String),
-    /// The tests of this file begin again. Only jobs of releases up to 0.3.0 have it.
-    Again,
     Begin(String),
     /// Verdict, seconds and output.
     End(Verdict, f64, String),
@@ -91,10 +90,11 @@ pub(super) fn is_in(directory: &Path) -> bool {
 /// Returns the suite that these paths and arguments select.
 pub(super) fn suite(arguments: Vec<OsString>, directory: &Path) -> Suite {
     let mut suite = Suite::new("pytest".as_ref(), Pytest(arguments), directory);
-    // Tests may be numbered in the order of a set. A name has to mean the same test in every process.
-    let seed =
-        std::env::var("PYTHONHASHSEED").ok().and_then(|it| it.parse::<u32>().ok()).unwrap_or(0);
-    suite.listing.environment.insert("PYTHONHASHSEED".into(), seed.to_string().into());
+    // All processes of a call have the same seed, so that a failure on another member recurs here.
+    if !std::env::var(HASH_SEED).is_ok_and(|it| it.parse::<u32>().is_ok()) {
+        let seed = RandomState::new().hash_one(()) as u32;
+        suite.seeds.insert(HASH_SEED.into(), seed.to_string().into());
+    }
     if let Some(own) = environment_of(directory) {
         let path = suite.listing.environment.entry("PATH".into()).or_default();
         *path = [own.join("bin").as_os_str(), ":".as_ref(), path].into_iter().collect();
@@ -141,11 +141,26 @@ impl Kind for Pytest {
     }
 
     fn run_at(&self, tests: &[&Test], seat: Seat) -> Vec<OsString> {
-        self.run_all(&[(tests.to_vec(), seat)])
+        let Seat { number, width, run, patience, timeout, .. } = seat;
+        let patience = patience.map_or(f64::INFINITY, |it| it.as_secs_f64());
+        let timeout = timeout.unwrap_or_default().as_secs_f64();
+        let seat = format!("{number} {} {run:032x} {patience} {timeout}", width.max(1));
+        let mut pairs = Vec::new();
+        for own in tests.chunk_by(|one, next| one.file == next.file) {
+            let mut file = own[0].file.as_deref().unwrap_or_default();
+            match own[0].count == own.len() {
+                true => pairs.extend([file, ""]),
+                false => {
+                    pairs.extend(own.iter().flat_map(|it| [std::mem::take(&mut file), &it.name]))
+                }
+            }
+        }
+        let start = ["python3", "-c", &DRIVER, SECTION_MARK, &seat, &(pairs.len() / 2).to_string()];
+        followed_by(&followed_by(&start.map(OsString::from), pairs), &self.0)
     }
 
-    fn lanes(&self) -> Option<&dyn Lanes> {
-        Some(self)
+    fn limits_time(&self) -> bool {
+        true
     }
 
     fn is_progress(&self, line: &str) -> bool {
@@ -175,8 +190,8 @@ impl Kind for Pytest {
         Some(words)
     }
 
-    fn transcript(&self, _: &[&Test], output: &str, _: Option<u8>) -> Transcript {
-        let (mut cases, mut section, mut step) = (Vec::<Case>::new(), 0, None);
+    fn transcript(&self, tests: &[&Test], output: &str, _: Option<u8>) -> Transcript {
+        let (mut cases, mut section) = (Vec::<Case>::new(), 0);
         let mut has_stray_failure = false;
         for (text, event) in output.split_inclusive('\n').map(split) {
             let mut open = cases.last_mut().filter(|case| case.verdict.is_none());
@@ -184,7 +199,6 @@ impl Kind for Pytest {
                 case.output.push_str(text);
             }
             match (event, open) {
-                (Some(Event::Step(number)), _) => step = Some(number),
                 (Some(Event::Aborted), None) => {
                     let is_red =
                         |it: &Case| it.section == section && it.verdict == Some(Verdict::Failed);
@@ -195,8 +209,7 @@ impl Kind for Pytest {
                         case.remarks.warnings.push(text);
                     }
                 }
-                (Some(Event::File), _) => (section, step) = (section + 1, None),
-                (Some(Event::Again), _) => cases.retain(|case| case.section < section),
+                (Some(Event::File), _) => section += 1,
                 (Some(Event::Part(text)), _) => {
                     let part = Arc::<str>::from(text);
                     let own = cases.iter_mut().filter(|case| case.section == section);
@@ -207,7 +220,7 @@ impl Kind for Pytest {
                     cases.push(Case { name, verdict, output, is_outside: true, ..Case::default() });
                 }
                 (Some(Event::Begin(name)), _) => {
-                    cases.push(Case { name, section, step, ..Case::default() })
+                    cases.push(Case { name, section, ..Case::default() })
                 }
                 (Some(Event::End(verdict, seconds, output)), Some(case)) => {
                     (case.verdict, case.time) =
@@ -220,6 +233,8 @@ impl Kind for Pytest {
                 _ => {}
             }
         }
+        // Only a shard has sections. A session in one piece decides itself which tests there are.
+        has_stray_failure |= section > 0 && !match_names(tests, &mut cases);
         Transcript { cases, has_stray_failure }
     }
 
@@ -227,6 +242,11 @@ impl Kind for Pytest {
         let mut events = listing.lines().filter_map(event_in);
         events
             .find_map(|event| if let Event::OnePiece(reason) = event { Some(reason) } else { None })
+    }
+
+    fn failures_max(&self, listing: &str) -> Option<usize> {
+        let mut events = listing.lines().filter_map(event_in);
+        events.find_map(|event| if let Event::FailuresMax(count) = event { count } else { None })
     }
 
     fn is_mergeable(&self, listing: &str) -> bool {
@@ -256,51 +276,31 @@ impl Kind for Pytest {
         for_people(output)
     }
 
-    fn fails_fast(&self) -> bool {
-        self.0.iter().filter_map(|word| word.to_str()?.strip_prefix('-')).any(|option| {
-            matches!(option, "-exitfirst" | "-maxfail=1")
-                || option.contains('x') && option.chars().all(|letter| "lqsvx".contains(letter))
-        })
-    }
-
     fn empty_code(&self) -> u8 {
         NO_TESTS
     }
 }
 
-impl Lanes for Pytest {
-    fn run_all(&self, shards: &[(Vec<&Test>, Seat)]) -> Vec<OsString> {
-        let Seat { width, run, patience, .. } = shards[0].1;
-        let numbers = Vec::from_iter(shards.iter().map(|(_, seat)| seat.number.to_string()));
-        let seconds = patience.map_or(f64::INFINITY, |it| it.as_secs_f64());
-        let seat = format!("{} {} {run:032x} {seconds}", numbers.join(","), width.max(1));
-        let mut pairs = Vec::new();
-        for (lane, (tests, _)) in shards.iter().enumerate() {
-            for (at, test) in tests.iter().enumerate() {
-                let file = match at > 0 && tests[at - 1].file == test.file {
-                    true if test.is_tied => "+",
-                    true => "",
-                    false if lane > 0 => "|",
-                    false => test.file.as_deref().unwrap_or_default(),
-                };
-                pairs.extend([file, &test.name]);
-            }
-        }
-        let start = ["python3", "-c", &DRIVER, SECTION_MARK, &seat, &(pairs.len() / 2).to_string()];
-        followed_by(&followed_by(&start.map(OsString::from), pairs), &self.0)
+/// Gives each case that was not listed the name of a missing case of its function. The id of a parameter may depend on
+/// the time or on the hash seed. Returns false if a failure is left without a name.
+fn match_names(tests: &[&Test], cases: &mut [Case]) -> bool {
+    let function_of = |name: &str| {
+        let (file, rest) = name.split_once("::").unwrap_or((name, ""));
+        (file.to_owned(), rest.split('[').next().unwrap_or(rest).to_owned())
+    };
+    let found = BTreeSet::from_iter(cases.iter().map(|it| &it.name));
+    let mut missing = BTreeMap::<_, VecDeque<_>>::new();
+    for test in tests.iter().filter(|it| !found.contains(&it.name)) {
+        missing.entry(function_of(&test.name)).or_default().push_back(&test.name);
     }
-
-    fn outputs(&self, output: &str) -> BTreeMap<usize, String> {
-        let (mut outputs, mut lane) = (BTreeMap::<_, String>::new(), None);
-        for line in output.split_inclusive('\n') {
-            if let Some(Event::Lane(next)) = event_in(line) {
-                lane = Some(next);
-            } else if let Some(lane) = lane {
-                outputs.entry(lane).or_default().push_str(line);
-            }
-        }
-        outputs
-    }
+    let listed = BTreeSet::from_iter(tests.iter().map(|it| &it.name));
+    let is_green = |case: &Case| case.verdict.is_some_and(|it| it != Verdict::Failed);
+    let mut unlisted = Vec::from_iter(cases.iter_mut().filter(|it| !listed.contains(&it.name)));
+    unlisted.sort_by_key(|case| is_green(case));
+    unlisted.into_iter().all(|case| {
+        let name = missing.get_mut(&function_of(&case.name)).and_then(VecDeque::pop_front);
+        name.map(|name| case.name.clone_from(name)).is_some() || is_green(case)
+    })
 }
 
 /// Returns what a test has printed before the event in a line, and that event.

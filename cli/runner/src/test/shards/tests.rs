@@ -6,9 +6,6 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Number of tests below which the driver of pytest returns none.
-const RETURNED_MIN: usize = 8;
-
 fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
 }
@@ -19,7 +16,8 @@ fn time_of(test: &Test) -> Duration {
 
 fn suite(files: &[(usize, u64)]) -> Vec<Test> {
     let file = |(nth, (count, time)): (usize, &(usize, u64))| {
-        vec![Test { file: Some(nth.to_string()), ..Test::named(time.to_string()) }; *count]
+        let test = Test { file: Some(nth.to_string()), ..Test::named(time.to_string()) };
+        Vec::from_iter((0..*count).map(|at| Test { is_tied: at > 0, ..test.clone() }))
     };
     files.iter().enumerate().flat_map(file).collect()
 }
@@ -40,8 +38,7 @@ fn simulate(
         {
             let (mut time, mut count) = (Duration::ZERO, 0);
             for at in &shard {
-                let may_return = !tests[*at].is_tied && shard.len() - count >= RETURNED_MIN;
-                if may_return && patience.is_some_and(|it| time > it) {
+                if !tests[*at].is_tied && patience.is_some_and(|it| time > it) {
                     break;
                 }
                 (time, count) = (time + time_of(&tests[*at]), count + 1);
@@ -51,7 +48,7 @@ fn simulate(
         let Some((end, shard, count)) = running.pop_first() else { return (now, ran) };
         now = end;
         shards.end(&shard);
-        shard[..count].iter().for_each(|at| shards.measure(&tests[*at], time_of(&tests[*at])));
+        shard[..count].iter().for_each(|at| shards.measure(time_of(&tests[*at])));
         shards.put_back(tests, &shard[count..]);
         ran.push(shard[..count].to_vec());
     }
@@ -60,15 +57,16 @@ fn simulate(
 #[test]
 fn slow_tests_need_one_wave_of_shards_in_their_first_run() {
     for time in [1000, 6000] {
-        let (end, shards) = simulate(&suite(&[(32, time); 8]), false, ms(500), 66);
+        let (end, shards) = simulate(&suite(&[(4, time); 64]), false, ms(500), 66);
         assert_eq!((end, shards.len()), (ms(500 + 4 * time), 64));
     }
 }
 
 #[test]
-fn a_slow_file_among_quick_ones_is_divided_again() {
-    let (end, _) = simulate(&suite(&[(2500, 1), (32, 1000), (2500, 1)]), false, ms(300), 64);
-    assert!(end <= ms(6000), "{end:?}");
+fn slow_files_among_quick_ones_are_spread_again() {
+    let files = [vec![(25, 1); 100], vec![(1, 3000); 8], vec![(25, 1); 100]].concat();
+    let (end, _) = simulate(&suite(&files), false, ms(300), 64);
+    assert!(end <= ms(15_000), "{end:?}");
 }
 
 #[test]
@@ -117,7 +115,7 @@ proptest! {
         (files, count, time) in (1..9_usize, 1..60_usize, 500..10_000_u64),
         (is_known, start, width) in (any::<bool>(), 5..500_u64, 1..100_usize),
     ) {
-        let (end, _) = simulate(&suite(&vec![(count, time); files]), is_known, ms(start), width);
+        let (end, _) = simulate(&suite(&vec![(1, time); files * count]), is_known, ms(start), width);
         let ideal = (files * count).div_ceil(width) as u64 * time;
         prop_assert!(end <= ms(ideal + ideal / 8 + 2 * time + 4 * start), "{:?} for {}", end, ideal);
     }
