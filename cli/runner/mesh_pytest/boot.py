@@ -2,6 +2,8 @@
 
 import sys
 
+# The recorder reads only the start of this script. It leaves the ties to a driver that has these texts there:
+# MESH_PROJECT_ROOT, /.mesh/team/
 PACKAGE = "mesh_pytest"
 
 

@@ -41,8 +41,6 @@ struct Unit {
     tests: Vec<usize>,
     /// Duration of their last run.
     time: Option<Duration>,
-    /// Number of the tests without a duration that were queued with them.
-    new_count: usize,
     has_file: bool,
     bytes: usize,
 }
@@ -53,7 +51,6 @@ impl Unit {
         Self {
             tests: positions.to_vec(),
             time,
-            new_count: positions.len(),
             has_file: tests[positions[0]].file.is_some(),
             bytes,
         }
@@ -82,7 +79,11 @@ pub(super) struct Shards {
     start: Option<Duration>,
     /// Expected ends of the shards that run, by their first tests.
     running: BTreeMap<usize, Duration>,
+    /// Number of the tests that had no duration at first.
+    new_count: usize,
     measured: Measured,
+    /// The same for the shard that has ended last.
+    latest: Measured,
 }
 
 /// Splits positions of tests wherever a test is not tied to the previous one.
@@ -120,26 +121,28 @@ impl Shards {
         // A new test may be long, and is likely to fail.
         all.sort_by_key(|unit| Reverse(unit.time.unwrap_or(Duration::MAX)));
         let new_count = all.iter().filter(|it| it.time.is_none()).map(|it| it.tests.len()).sum();
-        let units = all.into_iter().map(|unit| Unit { new_count, ..unit }).collect();
-        Self { units, start, ..Self::default() }
+        Self { units: all.into(), start, new_count, ..Self::default() }
     }
 
     /// Adds the duration of a test to the estimates for those that have never run.
     pub(super) fn measure(&mut self, time: Duration) {
-        let Measured(count, total) = self.measured;
-        self.measured = Measured(count + 1, total.saturating_add(time));
+        for Measured(count, total) in [&mut self.measured, &mut self.latest] {
+            (*count, *total) = (*count + 1, total.saturating_add(time));
+        }
     }
 
     /// Notes that a shard no longer runs.
     pub(super) fn end(&mut self, shard: &[usize]) {
         self.running.retain(|first, _| shard.first() != Some(first));
+        self.latest = Measured::default();
     }
 
-    /// Queues the tests that a shard has not begun. Their last durations no longer count.
+    /// Queues the tests that a shard has not begun. They are expected to be as slow as those that it has run.
     pub(super) fn put_back(&mut self, tests: &[Test], positions: &[usize]) {
         for unit in Vec::from_iter(units(tests, positions)).into_iter().rev() {
-            self.units
-                .push_front(Unit { new_count: positions.len(), ..Unit::of(tests, unit, None) });
+            let Measured(count, total) = self.latest;
+            let time = total.checked_div(count).map(|each| each.mul_f64(unit.len() as f64));
+            self.units.push_front(Unit::of(tests, unit, time));
         }
     }
 
@@ -199,7 +202,7 @@ impl Shards {
         while let Some(unit) = self.units.front() {
             let known = unit.time;
             bytes += unit.bytes;
-            let is_full = known.is_none() && blind >= unit.new_count.div_ceil(width).max(1);
+            let is_full = known.is_none() && blind >= self.new_count.div_ceil(width).max(1);
             let bytes_max = if unit.has_file { ARGUMENT_BYTES_MAX } else { NAME_BYTES_MAX };
             if !tests.is_empty() && (is_full || time >= wanted || bytes > bytes_max) {
                 break;
@@ -211,7 +214,8 @@ impl Shards {
         }
         tests.sort_unstable();
         self.running.insert(*tests.first()?, now + time);
-        let patience = (width > 1).then(|| LONG.max(start * 4).max(known_time * 2));
+        let expected = if self.measured.0 > 0 { time } else { known_time };
+        let patience = (width > 1).then(|| LONG.max(start * 4).max(expected * 2));
         Some(Batch { tests, patience })
     }
 }
