@@ -93,7 +93,7 @@ READERS: dict[str, Callable[[Any], Iterator[Setting]]] = {
 
 @functools.lru_cache(maxsize=4)
 def _assigned(source: str) -> list[tuple[str, str, str]]:
-    """Returns the attributes of imported objects to which a source assigns: the module, the path in it, and the name."""
+    """Returns the attributes of imported objects to which a source assigns, each as module, path and name."""
     nodes = list(ast.walk(ast.parse(source)))
     imported: dict[str, list[str]] = {}
     for node in nodes:
@@ -119,7 +119,9 @@ def _of_main() -> Iterator[Setting]:
         # The attributes of `sys` describe this process.
         if module in sys.modules and module != "sys" and not is_local(module):
             parts = path.split(".") if path else []
-            place = functools.reduce(lambda it, part: getattr(it, part, None), parts, sys.modules[module])
+            place: object = sys.modules[module]
+            for part in parts:
+                place = getattr(place, part, None)
             if type(value := getattr(place, name, ...)) in PLAIN and not isinstance(place, type):
                 yield module, ".".join([*parts, "__setattr__"]), (name, value), {}
 
@@ -132,7 +134,7 @@ def current() -> list[Setting]:
         if hasattr(modules.get(module), getter) and (value := getattr(modules[module], getter)()) != default:
             found.append((module, setter, (value,), {}))
     for module, getter, setter, defaults in NAMED:
-        named = getattr(modules.get(module), getter, dict)()
+        named: dict[str, object] = getattr(modules.get(module), getter, dict)()
         if changed := {name: named[name] for name, it in defaults.items() if named.get(name, it) != it}:
             found.append((module, setter, (), changed))
     for module, read in READERS.items():

@@ -162,8 +162,11 @@ impl Bench {
 
     /// Compares a run on this machine, and returns true if mesh repeated a result.
     fn run(&self, mesh: &MeshHome) -> bool {
-        let is_unknown =
-            self.line.starts_with("id ") || UNKNOWN.split(' ').any(|it| self.line.contains(it));
+        let first = self.line.split(' ').next().unwrap();
+        // No package manager has installed a program in `/usr/local`.
+        let is_unknown = first == "id"
+            || Path::new("/usr/local/bin").join(first).exists()
+            || UNKNOWN.split(' ').any(|it| self.line.contains(it));
         let mut command = mesh.command(["run"]);
         command.args(is_unknown.then_some("--repeatable")).args(["--", "sh", "-c", &self.line]);
         let stderr = self.compare(&mut command);

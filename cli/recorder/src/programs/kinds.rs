@@ -13,7 +13,7 @@ use super::kinds;
 const RUNTIME_SETTINGS: &[(&str, &[&str])] = &[
     ("/proc/cgroups", &["java", "javac"]),
     ("/proc/cpuinfo", &["ctest", "java", "javac"]),
-    ("/proc/meminfo", &["ctest", "java", "javac", "node", "sort"]),
+    ("/proc/meminfo", &["ctest", "ffmpeg", "ffprobe", "java", "javac", "node", "sort"]),
     // gnulib looks there for the quota of processor time.
     ("/proc/mounts", &["make", "msgmerge", "sort"]),
     ("/proc/net/if_inet6", &["java", "javac"]),
