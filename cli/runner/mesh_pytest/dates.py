@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import _imp
 import datetime
+import dis
 import gc
 import sys
 import time
@@ -156,11 +157,13 @@ class Dates:
         if is_of_numpy or "_sqlite3" in sys.modules and any(word in it for it in texts for word in WORDS["_sqlite3"]):
             report(code.co_filename)
 
-    def end_collection(self, names: set[str]) -> None:
-        """Reports the questions of those files of tests that are among the names in the project's code."""
-        self.collected, parts = "", {part for name in names for part in name.split(".")}
+    def end_collection(self, codes: list[CodeType]) -> None:
+        """Reports the questions of those files of tests that some code of the project imports."""
+        self.collected = ""
         for file in self.files:
-            if file.rpartition("/")[2].removesuffix(".py") in parts:
+            module = file.rpartition("/")[2].removesuffix(".py")
+            steps = (it for code in codes if module in ascii(code.co_names) for it in dis.get_instructions(code))
+            if any(it.opname in ("IMPORT_NAME", "IMPORT_FROM") and module in it.argval.split(".") for it in steps):
                 report(file)
 
     def begin_file(self, file: str) -> None:

@@ -124,7 +124,7 @@ class Reach:
                 action()
 
     def end_collection(self) -> None:
-        self.dates.end_collection({name for code, *_ in list(self.codes.values()) for name in code.co_names})
+        self.dates.end_collection([code for code, *_ in list(self.codes.values())])
 
     def new_uses(self) -> list[tuple[int, bool]]:
         """Returns the uses since the last report."""
