@@ -34,6 +34,7 @@ use container::Container;
 pub use faults::{Chaos, Fault};
 pub use fuzz::Fuzz;
 use load::Load;
+use mesh_protocol::disclosure::is_harmless;
 pub use network::{Host, Network, Ports};
 pub use node::{NodeProcess, PATIENCE};
 pub use processes::{
@@ -89,6 +90,18 @@ impl Default for MeshHome {
     fn default() -> Self {
         Self::new()
     }
+}
+
+/// Removes the variables of this machine that would keep a command from other members.
+fn without_secrets(mut command: Command) -> Command {
+    for (name, value) in std::env::vars_os() {
+        if !is_harmless(&name.to_string_lossy(), &value.to_string_lossy())
+            && !Path::new(&value).exists()
+        {
+            command.env_remove(name);
+        }
+    }
+    command
 }
 
 impl MeshHome {
@@ -219,9 +232,9 @@ impl MeshHome {
 
     fn program(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = match (&self.host, &self.other) {
-            (Some(host), _) => return host.command(program),
-            (None, None) => return Command::new(program),
-            (None, Some(_)) => Command::new("setpriv"),
+            (Some(host), _) => return without_secrets(host.command(program)),
+            (None, None) => return without_secrets(Command::new(program)),
+            (None, Some(_)) => without_secrets(Command::new("setpriv")),
         };
         let user = NOBODY.to_string();
         command

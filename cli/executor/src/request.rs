@@ -76,6 +76,7 @@ pub(crate) fn read(
     });
     let timeout = timeout.transpose()?.filter(|it| !it.is_zero());
     let properties = asked.platform.iter().chain(&command.platform).flat_map(|it| &it.properties);
+    properties.clone().try_for_each(check_property)?;
     let image = properties.into_iter().find(|it| it.name == IMAGE).map(|it| {
         let name = it.value.trim_prefix("docker://");
         image_of(name).ok_or_else(|| {
@@ -108,6 +109,24 @@ pub(crate) fn read(
         label => label.to_owned(),
     };
     Ok(action)
+}
+
+/// Refuses a property that asks for another system or processor, or for instructions that not every member has.
+fn check_property(property: &api::platform::Property) -> Result<(), Status> {
+    let own: &[&str] = match (&*property.name.to_ascii_lowercase(), std::env::consts::ARCH) {
+        ("osfamily" | "os", _) => &["linux"],
+        ("isa" | "arch", "aarch64") => &["arm-a64", "aarch64", "arm64", "arm-neon"],
+        ("isa" | "arch", _) => &["x86-64", "x86_64", "amd64"],
+        _ => return Ok(()),
+    };
+    if property.value.is_empty() || own.iter().any(|it| property.value.eq_ignore_ascii_case(it)) {
+        return Ok(());
+    }
+    let (name, value) = (shown(&property.name), shown(&property.value));
+    Err(Status::failed_precondition(format!(
+        "it requires {name}={value}, and mesh offers {}",
+        own[0]
+    )))
 }
 
 /// Returns a path below the root, without `.` and `..`. It is relative to a directory of that form.

@@ -5,12 +5,13 @@ from __future__ import annotations
 import functools
 import json
 import os
+import re
 import stat
 import sys
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
-from . import _program
+from . import _derived, _program
 from ._encoding import Aside, canonical
 
 ADVICE = "to send it, allow its variable with the setting send.allow"
@@ -25,6 +26,8 @@ class Foreign(str):
 
 def with_advice(reason: str) -> str:
     """Returns a reason to keep a call on this machine, and what the user can do about it."""
+    if named := re.search(r"the variables? ((?:\w+, )*\w+)", reason):
+        return f"{reason}; to send that, set allow = {json.dumps(named[1].split(', '))} in [send] of .mesh.toml"
     return reason if isinstance(reason, Foreign) else f"{reason}; {ADVICE}"
 
 
@@ -94,7 +97,7 @@ def foreign_among(paths: Iterable[str], answers: dict[Any, Any], kind: str = "fo
     return next((Foreign(known[path][kind]) for path in all_paths if known[path][kind]), "")
 
 
-def rule(sources: Iterable[str], answers: dict[Any, Any]) -> Rule:
+def rule(sources: Iterable[str], answers: dict[Any, Any], function: Any) -> Rule:
     """Returns the rule for a function with code from these files. `answers` keeps those of `mesh` for later calls.
 
     Libraries look for `.env` beside the code that calls them, so `mesh` gets one file of each directory."""
@@ -109,7 +112,8 @@ def rule(sources: Iterable[str], answers: dict[Any, Any]) -> Rule:
         names = (tuple(answer.get("withheld", os.environ)), tuple(answer.get("session", ())))
         answers[key] = Rule(answer["local"], secrets, *names)
     known: Rule = answers[key]
-    return known
+    made = _derived.texts(frozenset(known.withheld).difference(known.of_session), function)
+    return known._replace(texts=(*known.texts, *((text, f"the variable {name}") for text, name in made)))
 
 
 @functools.cache

@@ -154,7 +154,7 @@ class TravelFunction:
                 break
             as_files = as_files | set(local)
             changes, variables = [], {}
-            secrets = _disclosure.SecretValues(_disclosure.rule([it.path for it in local.values()], environments))
+            secrets = _disclosure.SecretValues(_disclosure.rule([it.path for it in local.values()], environments, function))
             for name, module in sorted(local.items()):
                 changed = _changes.changes(name, module.path, secrets, complete)
                 changes += [(f"{name}:{variable}", value) for variable, value in changed.items()]
@@ -165,7 +165,7 @@ class TravelFunction:
         self.environments = environments
         sources = [module.path for module in local.values()]
         origins = {code.co_filename for code in self.codes}
-        self.rule = _disclosure.rule([*sources, *origins], environments)
+        self.rule = _disclosure.rule([*sources, *origins], environments, function)
         #: Values of modules that stay on this machine, and their descriptions.
         self.aside, self.aside_labels = dumps(aside), secrets.labels
         self.has_aside = False
@@ -176,10 +176,6 @@ class TravelFunction:
         imported = [it for it in (*sources, *origins) if os.path.isfile(it) and os.path.abspath(it) != script]
         self.secret = self.secret or _disclosure.foreign_among(imported, environments, "unnamed")
         around = _surroundings.of(read - {_worker.VARIABLE + name for name, _ in options.variables}, self.rule.withheld, self.rule.of_session)
-        if around.left_out and not (options.local or self.rule.is_local):
-            warnings.warn(f"a function goes through all variables, and mesh withholds {', '.join(around.left_out)}")
-        elif around.left_out:
-            around.variables.update({name: os.environ[name] for name in around.left_out})
         self.secret = self.secret or around.secret
         self.is_likely_chance = bool(LIKELY_CHANCE.search(self.content) or options.programs and options.memo != "always")
         place = (frozenset(wanted | others), tuple(sorted(local)), options.programs)
@@ -229,7 +225,7 @@ class TravelFunction:
     def can_provide(self, name: str) -> bool:
         """Returns true if this machine has a module or a variable that the function has missed."""
         if name.startswith(_worker.VARIABLE):
-            return _surroundings.has(name[1:], self.rule.of_session)
+            return _surroundings.has(name[1:])
         return _packages.find_spec(name) is not None
 
     def whole(self) -> "TravelFunction":

@@ -26,17 +26,15 @@ class Surroundings(NamedTuple):
     inputs: dict[str, Any]
     #: Description of a secret among the variables, which keeps the calls on this machine.
     secret: str
-    #: Secrets that the function might have found among all variables.
-    left_out: list[str]
 
 
 def _is_of_machine(name: str) -> bool:
     return any(name == it or (name.startswith(it) and it.endswith(("_", "PYTHON", "MESH", "TMP"))) for it in OF_MACHINE)
 
 
-def has(name: str, of_session: Iterable[str]) -> bool:
+def has(name: str) -> bool:
     """Returns true if this process has a variable that a function has missed, and that it should get."""
-    return name == _variables.ALL or (name in os.environ and not _is_of_machine(name) and name not in of_session)
+    return name == _variables.ALL or (name in os.environ and not _is_of_machine(name))
 
 
 def _zone() -> tuple[dict[str, str], dict[str, Any]]:
@@ -56,12 +54,10 @@ def _zone() -> tuple[dict[str, str], dict[str, Any]]:
 def of(wanted: Iterable[str], withheld: Iterable[str], of_session: Iterable[str]) -> Surroundings:
     """Returns the surroundings of a function that has missed these modules and variables."""
     read = {name[1:] for name in wanted if name.startswith(_worker.VARIABLE)}
-    withheld, of_session = set(withheld), set(of_session)
-    left_out = []
     if _variables.ALL in read:
-        left_out = sorted(name for name in withheld - read if has(name, of_session))
-        read.update(set(os.environ) - withheld)
-    names = sorted(name for name in read - {_variables.ALL} if has(name, of_session))
-    secret = next((f"a function reads the variable {name}" for name in names if name in withheld), "")
+        read.update(set(os.environ).difference(of_session))
+    names = sorted(filter(has, read - {_variables.ALL}))
+    secrets = sorted(set(withheld).intersection(names))
+    secret = f"a function reads the variable{'s' * (len(secrets) > 1)} {', '.join(secrets)}" if secrets else ""
     zone, inputs = _zone()
-    return Surroundings({**zone, **{name: os.environ[name] for name in names}}, inputs, secret, left_out)
+    return Surroundings({**zone, **{name: os.environ[name] for name in names}}, inputs, secret)

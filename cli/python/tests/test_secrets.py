@@ -1,5 +1,6 @@
 """Secrets and private files stay on this machine, and functions that use them still have the right results."""
 
+import base64
 import os
 import subprocess
 import sys
@@ -95,6 +96,30 @@ def test_no_secret_reaches_another_member(pair, tmp_path):
         assert named in done.stderr
     assert "CANARY" not in done.stderr
     assert has(pair[1], "TRAVELS") and not has(pair[1], "CANARY")
+
+
+ENCODING = """
+import base64, os, mesh, settings
+def main():
+    header = {"key": settings.LOGIN[::-1], "kind": "a text of the program"}
+    print(*mesh.map(lambda x: len(header["key"]) + x, [1]))
+PACKED = base64.b32encode(os.environ["ODD"].encode())
+print(*mesh.map(lambda x: settings.SCALE * len(x), ["TRAVELS"]), *mesh.map(lambda x: len(PACKED) + x, [1]))
+main()
+"""
+
+
+def test_no_encoded_secret_reaches_another_member(pair, tmp_path):
+    settings = "import os\nSCALE, SIZE = 3, 4\nLOGIN = os.environ.get('ODD', '').encode().hex()\n"
+    write(tmp_path / "project", {"main.py": (0o644, ENCODING), "settings.py": (0o644, settings)})
+    secret = b"5f3a9c0e71d2b864"
+    variables = {**os.environ, "ODD": secret.decode(), "MESH_REMOTE_ONLY": "1"}
+    done = subprocess.run(
+        [sys.executable, "main.py"], cwd=tmp_path / "project", env=variables, capture_output=True, text=True, check=False
+    )
+    assert done.stdout.split() == ["21", "33", "33"] and 'allow = ["ODD"]' in done.stderr, done.stderr
+    assert has(pair[1], "TRAVELS")
+    assert not any(has(pair[1], it) for it in (secret, secret.hex(), secret.hex()[::-1], base64.b32encode(secret)))
 
 
 def test_a_package_that_was_installed_for_one_user_travels(tmp_path):

@@ -30,8 +30,15 @@ def test_a_secret_that_is_read_keeps_the_call_here(monkeypatch):
     monkeypatch.setenv("API_TOKEN", "a1b2c3d4e5f6")
     with pytest.warns(match="only on this machine, because a function reads the variable API_TOKEN"):
         assert next(mesh.map(lambda _: len(os.environ["API_TOKEN"]), [0])) == 12
-    with pytest.warns(match="mesh withholds .*API_TOKEN"):
-        assert "API_TOKEN" not in next(mesh.map(lambda _: list(os.environ), [0]))
+    monkeypatch.setenv("ODD", "scott/tiger@db")
+    with pytest.warns(match='only on this machine.*allow = .*"API_TOKEN".*"ODD"'):
+        assert "API_TOKEN" in next(mesh.map(lambda _: list(os.environ), [0]))
+
+
+def test_a_function_gets_the_variables_of_the_terminal_that_it_reads(monkeypatch):
+    monkeypatch.setenv("COLUMNS", "7")
+    monkeypatch.setenv("KITTY_PID", "8")
+    assert next(mesh.map(lambda _: (os.getenv("COLUMNS"), os.getenv("KITTY_PID")), [0])) == ("7", "8")
 
 
 @pytest.mark.parametrize("zone", ["CET-1", "Asia/Tokyo"])

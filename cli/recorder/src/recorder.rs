@@ -187,12 +187,6 @@ impl Recorder {
         command: RecordedCommand,
         options: RecordOptions,
     ) -> Result<RecordedEnd, BuildError> {
-        // ssh needs its agent.
-        let command = if options.has_network {
-            command
-        } else {
-            command.without_dropped_variables(options.is_test())
-        };
         let plan = options.plan(&self.store);
         let RecordingPlan { input, is_many, is_test, .. } = plan;
         let mut foreign = if is_test { Vec::new() } else { foreign_descriptors() };
@@ -307,8 +301,7 @@ impl Recorder {
         options: RecordOptions,
     ) -> Result<Option<RecordedEnd>, BuildError> {
         let keys = command.keys_of_many(&self.store, options)?;
-        let command = command.clone().without_dropped_variables(options.is_test());
-        self.recall(&self.lookup(&command, keys, options), options)
+        self.recall(&self.lookup(command, keys, options), options)
     }
 
     fn recall(
@@ -320,12 +313,7 @@ impl Recorder {
             return Ok(None);
         }
         self.follow_withdrawal(lookup)?;
-        let found = self.manifests.find(&self.store, lookup.keys.whole).or_else(|| {
-            let (store, environment) = (&self.store, &lookup.command.environment);
-            let mut manifest =
-                self.manifests.find_with_other_variables(store, lookup.keys.bare, environment)?;
-            self.manifests.add(store, lookup.keys.whole, &mut manifest).ok().map(|()| manifest)
-        });
+        let found = self.manifests.find(&self.store, lookup.keys, &lookup.command.environment);
         let found = found.filter(|manifest| manifest.code == 0 || options.remembers_failure);
         let is_known = found.is_some();
         let declarations = lookup.declarations();

@@ -36,7 +36,7 @@ pub(crate) struct BuildArgs {
     /// After a failure, continue with the steps that do not depend on it (for make and ninja)
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) keep_going: Option<bool>,
-    /// Let this variable go to other members, even if it looks like a secret
+    /// Let this variable go to other members, even if it may be a secret
     #[arg(long, value_name = "NAME", value_parser = parse_name)]
     pub(crate) env: Vec<OsString>,
     /// Send only the locale, the variables that --env names, and those that the build sets itself

@@ -15,7 +15,7 @@ pub(crate) struct ActionArgs {
     /// Let other members read this file or directory, besides those of the project and the system
     #[arg(long, value_name = "PATH")]
     pub(crate) share: Vec<PathBuf>,
-    /// Let this variable of an action go to other members, even if it looks like a secret
+    /// Let this variable of an action go to other members, even if it may be a secret
     #[arg(long, value_name = "NAME", value_parser = name)]
     pub(crate) env: Vec<OsString>,
 }

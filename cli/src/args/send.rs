@@ -7,7 +7,7 @@ use clap::Args;
 
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct VariableArgs {
-    /// Let this variable go to other members, even if it looks like a secret
+    /// Let this variable go to other members, even if it may be a secret
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub(crate) env: Vec<OsString>,
     /// Pass on and send only PATH and the variables that --env names

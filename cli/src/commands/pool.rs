@@ -46,7 +46,6 @@ pub(super) fn prepare(
     if let Some(name) = used.find(is_withheld) {
         stderr::write_line(format_args!("mesh: the command gets no {name}: {FIXED_ENVIRONMENT}"));
     }
-    command.note_named_variables(rule);
     command.repeatable = repeatable_tools()?;
     Ok(())
 }

@@ -77,13 +77,16 @@ pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
         let source = format!("the file {}", file.display());
         texts.extend(values_in(&file, &rule).into_iter().map(|text| (text, source.clone())));
     }
-    for (name, value) in std::env::vars_os() {
-        let (label, text) = (name.to_string_lossy(), value.to_string_lossy());
-        // Paths and the names of users and locales are part of all kinds of data.
-        let is_ordinary = !disclosure::is_secret(&label, &text) && is_ordinary(&label, &text);
-        if rule.check(&name, &value).is_err() && !is_ordinary {
-            texts.insert(text.into_owned(), format!("the variable {label}"));
-        }
+    let variables = std::env::vars_os().collect();
+    let secrets = rule.secret_names(&variables);
+    let all = variables.iter().filter_map(|(name, value)| name.to_str().zip(value.to_str()));
+    // Even a short one, because the user has said what it is.
+    let declared = all.filter(|(name, it)| {
+        disclosure::declares_credential(name, it) && rule.is_secret(name.as_ref(), it.as_ref())
+    });
+    for (text, name) in rule.secrets([]).0.into_iter().chain(declared.map(|(name, it)| (it, name)))
+    {
+        texts.insert(text.to_owned(), format!("the variable {name}"));
     }
     for (text, source) in texts.clone() {
         for part in parts_of(&text) {
@@ -119,7 +122,7 @@ pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
         "restricted": restricted,
         "unnamed": of_sources,
         "texts": Vec::from_iter(texts),
-        "withheld": names(&|name, value| rule.check(name, value).is_err()),
+        "withheld": names(&|name, value| rule.check(name, value).is_err() || secrets.iter().any(|it| name == &**it)),
         "session": names(&|name, _| disclosure::is_of_session(&name.to_string_lossy()) && !rule.is_named(name)),
         "files": Vec::from_iter(private.iter().map(|path| path.to_string_lossy())),
     }))
@@ -146,11 +149,6 @@ fn percent_decoded(text: &str) -> String {
         }
     }
     String::from_utf8_lossy_owned(bytes)
-}
-
-fn is_ordinary(name: &str, value: &str) -> bool {
-    let names = ["LANG*", "LC_*", "LOGNAME", "TERM", "USER"];
-    names.iter().any(|it| disclosure::matches(it, name)) || Path::new(value).exists()
 }
 
 fn has_variables(path: &Path) -> bool {

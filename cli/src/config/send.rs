@@ -1,5 +1,6 @@
 //! Settings for what leaves this machine: section `[send]` of the user's file and of the project's.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -36,6 +37,17 @@ fn extend<T>(own: &mut Key<Vec<T>>, project: Key<Vec<T>>) {
         project.value.extend(own.take().into_iter().flat_map(|it| it.value));
         *own = Some(project);
     }
+}
+
+/// Returns the values of variables, and the entries of their lists, that are paths which exist.
+fn paths_in_variables() -> BTreeSet<OsString> {
+    // This known name has hundreds of entries.
+    let values = std::env::vars_os().filter(|(name, _)| name != "LS_COLORS");
+    let values = Vec::from_iter(values.map(|(_, value)| value));
+    let entries = values.iter().flat_map(std::env::split_paths).map(OsString::from);
+    let mut all = BTreeSet::from_iter(entries.chain(values.clone()));
+    all.retain(|it| Path::new(it).exists());
+    all
 }
 
 impl SendSettings {
@@ -83,6 +95,7 @@ impl SendSettings {
             exact: listed.map(Names),
             allowed: Names(self.allow.value.clone()),
             inherited: Some(std::env::vars_os().collect()),
+            paths: paths_in_variables(),
             public: self.public_places(),
             audience: self.audience(),
             ..Rule::default()

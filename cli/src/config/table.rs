@@ -342,7 +342,7 @@ section! {
     }
     "allow" => allow: VariableNames {
         default: Vec::new(),
-        page: ["`--env` adds more", "array of variables that travel even if they look like secrets", "`[]`"],
+        page: ["`--env` adds more", "array of variables that travel even if they may be secrets", "`[]`"],
     }
     "public" => public: Directories {
         default: Vec::new(),

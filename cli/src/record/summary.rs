@@ -357,7 +357,8 @@ impl Summary {
             if let Some(subject) = subject.filter(|_| is_long(&line)) {
                 line = format!("local: {reason}: {subject}");
             }
-            if is_long(&line) {
+            // The option that would release the calls is worth a long line.
+            if is_long(&line) && !reason.contains("--env ") {
                 line = line.chars().take(REASON_COLUMNS - 1).chain(['…']).collect();
             }
             escaped(&line)

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::is_secret;
+use super::is_harmless;
 use crate::limits;
 use crate::peer::PeerId;
 use crate::relocation::common_root;
@@ -109,8 +109,8 @@ impl Audience {
             && spec.limits.devices.is_empty()
             // A false result could be a thunk that reads any object.
             && !spec.outputs.values().any(|output| output.dynamic)
-            // The user has allowed such a variable for the team, not for strangers.
-            && !spec.function.environment.iter().any(|(name, value)| is_secret(name, value))
+            // The user has allowed any other variable for the team, not for strangers.
+            && spec.function.environment.iter().all(|(name, value)| is_harmless(name, value))
     }
 
     /// Returns the audience for the steps of a build with this root. A build command can enter the directory of

@@ -6,21 +6,18 @@
 //! |---|---|
 //! | named by the user | travels |
 //! | inherited, and outside of the user's exact list | the command does not get it |
-//! | a likely secret of a terminal or an editor | stays behind, unless the command names it |
-//! | any other likely secret | keeps the command on this machine, unless it can be seen not to read it |
-//! | a likely secret whose value is in an argument | keeps the command on this machine, even without the variable |
-//! | everything else | travels |
-//!
-//! Non-goal: recognising every secret. That is impossible, and an exact list needs no guess.
+//! | a known name, a number, a short word, or paths that exist | travels |
+//! | set by a build or a test runner | travels, unless it has the value of a secret |
+//! | any other one: a *secret* | stays here, with each command that may read it or has its value in an argument |
 
 mod audience;
 mod files;
 mod restriction;
-mod secrets;
 mod session;
 mod team;
 #[cfg(test)]
 mod tests;
+mod variables;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -34,10 +31,10 @@ pub use self::files::{
     assignments, has_credentials, is_closed, is_private, is_secret_name, may_have_credentials,
 };
 pub use self::restriction::Restriction;
-use self::secrets::is_distinctive;
-pub use self::secrets::is_secret;
 pub use self::session::{is_of_session, leads_to_service};
 pub use self::team::{LOCATING_VARIABLES, ROOT_VARIABLE, TeamRule};
+use self::variables::is_distinct;
+pub use self::variables::{declares_credential, is_harmless};
 
 /// Variables by name.
 pub type Environment = BTreeMap<OsString, OsString>;
@@ -66,19 +63,34 @@ pub fn matches(pattern: &str, name: &str) -> bool {
 
 /// Returns true if a word of a command contains the name of a variable.
 pub fn is_mentioned(name: &str, words: &[OsString]) -> bool {
-    words.iter().any(|word| word.to_string_lossy().contains(name))
+    let is_border = |it: &u8| !it.is_ascii_alphanumeric() && *it != b'_';
+    words
+        .iter()
+        .flat_map(|it| it.as_encoded_bytes().split(is_border))
+        .any(|it| it == name.as_bytes())
+}
+
+/// Returns the reason why a command stays here that may read these secrets, with the options that release it.
+fn about_secrets(names: &[String]) -> String {
+    let with = |option: &str| format!("{option} {}", names.join(&format!(" {option} ")));
+    let (subject, them) = match names {
+        [name] => (format!("the variable {name} may be a secret"), "it"),
+        _ => (format!("each of the variables {} may be a secret", names.join(", ")), "them"),
+    };
+    format!(
+        "{subject}; allow {them} with {} or the setting send.allow, or remove {them} with env {}",
+        with("--env"),
+        with("-u")
+    )
 }
 
 /// Reason why a command stays on this machine.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
 pub enum Withheld {
-    /// The variable with this name is a likely secret.
-    #[error(
-        "the variable {0} may be a secret; remove it with env -u {0}, or allow it with --env {0} or \
-         the setting send.allow"
-    )]
-    Secret(String),
-    /// An argument or an input contains the value of a likely secret.
+    /// It may read the secrets with these names.
+    #[error("{}", about_secrets(.0))]
+    Secret(Vec<String>),
+    /// An argument or an input contains the value of a secret.
     #[error(
         "{place} contains {name}, which may be a secret; allow it with --env {name} or the setting send.allow"
     )]
@@ -96,7 +108,7 @@ pub enum Withheld {
     Project(PathBuf),
 }
 
-/// Names of likely secrets by their values.
+/// Names of secrets by their values.
 pub struct Secrets<'a>(pub BTreeMap<&'a str, &'a str>);
 
 impl Secrets<'_> {
@@ -116,13 +128,17 @@ impl Secrets<'_> {
 pub struct Rule {
     /// The only inherited variables that commands get besides `PATH`; `None` for all.
     pub exact: Option<Names>,
-    /// Variables that travel even if they look like secrets. Commands get them despite an exact list.
+    /// Variables that travel even if they may be secrets. Commands get them despite an exact list.
     pub allowed: Names,
     /// Variables that the user sets for the commands.
     pub given: Environment,
     /// Environment of mesh itself. A variable with another value was set by a build or a test runner, which needs it.
     /// With `None`, all variables count as inherited.
     pub inherited: Option<Environment>,
+    /// The inherited values, and the entries of their lists, that are paths which exist.
+    pub paths: BTreeSet<OsString>,
+    /// True if the variables of commands may come from another environment than that of mesh, unseen.
+    pub has_other_callers: bool,
     /// Directories, without links, in which permissions make no file private.
     pub public: Vec<PathBuf>,
     /// Set if the project fixes the environment of its watched commands, so that members can share their results.
@@ -149,44 +165,49 @@ impl Rule {
         if let Some(team) = &self.team {
             let is_allowed = |name: &OsStr| self.allowed.contains(&name.to_string_lossy());
             team.fix(environment, |name, value| {
-                is_allowed(name) || !self.is_inherited(name, value)
+                let is_of_build = !self.is_inherited(name, value);
+                is_allowed(name) || is_of_build && !is_of_session(&name.to_string_lossy())
             });
         }
         environment.extend(self.given.clone());
     }
 
-    /// Returns the variables that travel with a command that has these words.
-    pub fn outgoing(
+    /// Checks that a command with these words may travel with all of its variables.
+    pub fn check_command(
         &self,
-        environment: &Environment,
+        variables: &Environment,
         words: &[OsString],
-    ) -> Result<Environment, Withheld> {
-        let mut outgoing = Environment::new();
-        for (name, value) in environment {
-            let text = name.to_string_lossy();
-
-            match self.check(name, value) {
-                Ok(()) => drop(outgoing.insert(name.clone(), value.clone())),
-                Err(Withheld::Secret(_)) if is_of_session(&text) && !is_mentioned(&text, words) => {
-                }
-                Err(reason) => return Err(reason),
-            }
+    ) -> Result<(), Withheld> {
+        let names = self.secret_names(variables);
+        if !names.is_empty() {
+            return Err(Withheld::Secret(names));
         }
-        self.secrets([]).check_arguments(words)?;
-        Ok(outgoing)
+        variables.iter().try_for_each(|(name, value)| self.check(name, value))?;
+        self.secrets([]).check_arguments(words)
     }
 
-    /// Removes the likely secrets that would keep a command here although its words do not name them. Returns their names.
-    pub fn remove_secrets(&self, environment: &mut Environment, words: &[OsString]) -> Vec<String> {
-        let mut names = Vec::new();
-        environment.retain(|name, value| match self.check(name, value) {
-            Err(Withheld::Secret(name)) if !is_of_session(&name) && !is_mentioned(&name, words) => {
-                names.push(name);
-                false
-            }
-            _ => true,
-        });
-        names
+    /// Returns the names of the variables that are secrets, or contain the value of one.
+    pub fn secret_names(&self, variables: &Environment) -> Vec<String> {
+        let all = Vec::from_iter(variables.iter().map(|it| (it.0.to_string_lossy(), it.1)));
+        let known = self.secrets(all.iter().filter_map(|(name, it)| Some((&**name, it.to_str()?))));
+        let is_secret = |name: &str, value: &OsStr| {
+            self.is_secret(name.as_ref(), value)
+                || !self.is_named(name.as_ref()) && known.check_arguments(&[value]).is_err()
+        };
+        all.iter().filter(|(name, it)| is_secret(name, it)).map(|it| it.0.to_string()).collect()
+    }
+
+    /// Returns true if a variable may be a credential, and the user has not named it.
+    pub fn is_secret(&self, name: &OsStr, value: &OsStr) -> bool {
+        let (label, text) = (name.to_string_lossy(), value.to_string_lossy());
+        let is_of_project = !self.has_other_callers && !self.is_inherited(name, value)
+            || self.team.as_ref().is_some_and(|team| team.provides(name));
+        let exists = |path: &str| path.is_empty() || self.paths.contains(OsStr::new(path));
+        !(is_harmless(&label, &text)
+            || self.is_named(name)
+            || exists(&text)
+            || text.split(':').all(exists)
+            || is_of_project && !declares_credential(&label, &text))
     }
 
     /// Returns the inherited variables that a command lacks because its team fixes the environment, except for those of
@@ -200,7 +221,7 @@ impl Rule {
         withheld.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
-    /// Returns the likely secrets among these variables and the inherited ones that can be recognised in other data.
+    /// Returns the secrets among these variables and the inherited ones that can be recognised in other data.
     pub fn secrets<'a>(
         &'a self,
         variables: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -215,9 +236,16 @@ impl Rule {
         &self,
         variables: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Secrets<'a> {
-        let all = BTreeSet::from_iter(variables).into_iter();
-        let found = all.filter(|(name, value)| {
-            is_distinctive(value) && is_secret(name, value) && !self.is_named(name.as_ref())
+        // The name of the project or of a target is often a variable too, and it is in each path.
+        let places = ["PATH", "PWD"].map(|it| self.inherited.as_ref()?.get(OsStr::new(it)));
+        let is_in_path = |value: &str| {
+            let mut all = self.paths.iter().chain(places.into_iter().flatten());
+            all.any(|path| path.to_string_lossy().contains(value))
+        };
+        let found = BTreeSet::from_iter(variables).into_iter().filter(|(name, value)| {
+            is_distinct(value)
+                && self.is_secret(name.as_ref(), value.as_ref())
+                && (declares_credential(name, value) || !is_of_session(name) && !is_in_path(value))
         });
         Secrets(found.map(|(name, value)| (value, name)).collect())
     }
@@ -236,8 +264,8 @@ impl Rule {
         let text = name.to_string_lossy();
         if self.is_unlisted(name, value) {
             Err(Withheld::Unlisted(text.into_owned()))
-        } else if !self.is_named(name) && is_secret(&text, &value.to_string_lossy()) {
-            Err(Withheld::Secret(text.into_owned()))
+        } else if self.is_secret(name, value) {
+            Err(Withheld::Secret(vec![text.into_owned()]))
         } else {
             Ok(())
         }

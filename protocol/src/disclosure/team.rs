@@ -19,8 +19,8 @@ const HASH_SEED: &str = "PYTHONHASHSEED";
 const DEFAULTS: [(&str, &str); 3] = [("LANG", "C.UTF-8"), ("SHELL", "/bin/sh"), ("TZ", "UTC")];
 
 /// Variables that describe the user, the shell, an active environment or mesh. Members always differ in them.
-const OF_USERS: &str = "_ _CE_* COLORTERM CONDA_* HOSTNAME LANGUAGE LC_* LESS* LOGNAME LS_COLORS MAIL MESH MESH_* \
-    OLDPWD PWD SHLVL TERM TMPDIR USER USERNAME VIRTUAL_ENV* XDG_*";
+const OF_USERS: &str = "_CE_* COLORTERM CONDA_* HOSTNAME LANGUAGE LC_* LESS* LOGNAME LS_COLORS MAIL MESH MESH_* \
+    PWD TERM TMPDIR USER USERNAME VIRTUAL_ENV* XDG_*";
 
 /// Returns true for a variable that a fixed environment lacks even for a program that looks for it.
 pub(super) fn is_left_out_on_purpose(name: &str) -> bool {

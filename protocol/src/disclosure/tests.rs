@@ -9,69 +9,55 @@ fn environment(pairs: &[(&str, &str)]) -> Environment {
 }
 
 #[test]
-fn secrets_are_recognised_by_name() {
-    let names = "GITHUB_TOKEN GH_PAT OPENAI_KEY MYSQL_PWD SSHPASS my_secret npm_config__auth \
-                 BW_SESSION DB_PW OPENAI_APIKEY AUTHORIZATION STRIPE_KEY_LIVE DOCKER_AUTH_CONFIG \
-                 TS_AUTHKEY PGPASSWORD dbPass KEY2 PUBLIC_API_SECRET OP_SESSION_team API_TOKENS";
-    for name in names.split_whitespace() {
-        assert!(is_secret(name, "x"), "{name}");
-    }
-    assert!(is_secret("AWS_SECRET_ACCESS_KEY", "/begins/like/a/path"));
-    assert!(is_secret("PASSWORD", "123456"));
-}
-
-#[test]
-fn secrets_are_recognised_by_value() {
-    for value in [
-        "postgres://me:hidden@host/base",
-        "https://one.invalid/a https://me:hidden@two.invalid/b",
-        "https://0123456789abcdef0123@host/a",
-        "https://host/a?api_key=hidden",
-        "Server=a;Password=b",
-        "-Xmx1g -Ddb.password=hidden",
-        " -- DB_PW=hidden",
-        "{\"clientSecret\":\"hidden\"}",
-        "-----BEGIN OPENSSH PRIVATE KEY-----",
-        "user:ghp_made_up",
-        "Bearer hidden",
-        "q7Rk2LpZx9Wm4TbV1cYh8NsDf3Ga",
+fn a_variable_stays_here_unless_it_cannot_be_a_credential() {
+    let rule = Rule { paths: ["/data".into(), "/opt/a b".into()].into(), ..Rule::default() };
+    let is_secret = |text: &str| {
+        let (name, value) = text.split_once('=').unwrap();
+        rule.is_secret(name.as_ref(), value.as_ref())
+    };
+    for text in [
+        "A=431905a0c3a7de6fd4c560112e1365ca30b6adf6",
+        "A=scott/tiger@db",
+        "A=correct horse",
+        "A=Tr0ub4dor",
+        "A=qRkLpZxWmT",
+        "A=4111111111111111",
+        "A=/begins/like/a/path",
+        "A=/data:hidden-text",
+        "PGPASSWORD=postgres",
+        "CI_RUNNER_TOKEN=hidden-text",
+        "https_proxy=http://me:x@proxy",
     ] {
-        assert!(is_secret("SETTING", value), "{value}");
+        assert!(is_secret(text), "{text}");
     }
-}
-
-#[test]
-fn ordinary_variables_are_no_secrets() {
-    for (name, value) in [
-        ("GIT_AUTHOR_NAME", "me"),
-        ("GIT_ASKPASS", "/opt/editor/askpass.sh"),
-        ("KITTY_PUBLIC_KEY", "1:abc"),
-        ("PWD", "/tmp"),
-        ("TOKENIZERS_PARALLELISM", "sometimes"),
-        ("MAX_TOKENS", "4096"),
-        ("USE_AUTH", "True"),
-        ("PASSWORD_STORE_DIR", "/home/me/passwords"),
-        ("XKB_KEYMAP", "de"),
-        ("PATH", "/bin:/home/me/task-sk-1/bin"),
-        ("URL", "https://host/a@b"),
-        ("REMOTE", "ssh://git@host/a"),
-        ("CFLAGS", "-O2 -DUSE_TOKEN=1 -DKEY=abc"),
-        ("COMMIT", "431905a0c3a7de6fd4c560112e1365ca30b6adf6"),
-        ("BUILD", "ReleaseWithDebugSymbolsForArm64"),
-        ("BRANCH", "feature/ABC-123-fix-the-x86-build"),
-        ("BASH_FUNC_f%%", "() { local token=$1; }"),
+    for text in [
+        "A=",
+        "A=4096",
+        "A=3.14.1",
+        "A=x86_64",
+        "A=Production",
+        "A=/data:/opt/a b:",
+        "KEY=/data",
+        "USE_TOKEN=True",
+        "PWD=/absent",
+        "CFLAGS=-O2 -march=native",
+        "https_proxy=http://proxy:3128",
+        "CARGO_PKG_REPOSITORY=ssh://git@host/a",
     ] {
-        assert!(!is_secret(name, value), "{name}");
+        assert!(!is_secret(text), "{text}");
     }
 }
 
 #[test]
-fn secrets_of_an_editor_stay_behind_unless_the_command_names_them() {
-    let all = environment(&[("VSCODE_GIT_IPC_AUTH_TOKEN", "x"), ("VSCODE_PID", "7")]);
-    let outgoing = |word: &str| Rule::default().outgoing(&all, &[word.into()]);
-    assert_eq!(outgoing("true"), Ok(environment(&[("VSCODE_PID", "7")])));
-    let named = Withheld::Secret("VSCODE_GIT_IPC_AUTH_TOKEN".to_owned());
-    assert_eq!(outgoing("echo $VSCODE_GIT_IPC_AUTH_TOKEN"), Err(named));
+fn what_a_build_has_set_travels_unless_it_has_a_secret() {
+    let inherited =
+        environment(&[("A", "hidden-text"), ("APP", "my-project"), ("PWD", "/my-project")]);
+    let mut rule = Rule { inherited: Some(inherited), ..Rule::default() };
+    let set = environment(&[("B", "-D hidden-text"), ("C", "made for my-project")]);
+    assert_eq!(rule.secret_names(&set), ["B"]);
+    rule.has_other_callers = true;
+    let text = rule.check_command(&set, &[]).unwrap_err().to_string();
+    assert!(text.contains("--env B --env C") && text.contains("env -u B -u C"), "{text}");
 }
 
 #[test]
@@ -88,19 +74,20 @@ fn an_exact_list_keeps_what_a_build_has_set() {
     assert_eq!(all, environment(&[("PATH", "/bin"), ("A", "1"), ("OUT_DIR", "/out")]));
     assert_eq!(rule.check_read("B", "2"), Err(Withheld::Unlisted("B".to_owned())));
     assert_eq!(rule.check_read("LC_ALL", "C"), Ok(()));
-    assert_eq!(rule.check_read("DB_PW", "x"), Err(Withheld::Secret("DB_PW".to_owned())));
+    assert_eq!(rule.check_read("DB_PW", "x"), Err(Withheld::Secret(vec!["DB_PW".to_owned()])));
 }
 
 #[test]
 fn the_value_of_a_secret_in_an_argument_keeps_a_command_here() {
     let inherited = environment(&[("A_KEY", "long-enough"), ("B_KEY", "postgres")]);
     let mut rule = Rule { inherited: Some(inherited), ..Rule::default() };
-    let outgoing = |rule: &Rule, word: &str| rule.outgoing(&Environment::new(), &[word.into()]);
+    let outgoing =
+        |rule: &Rule, word: &str| rule.check_command(&Environment::new(), &[word.into()]);
     let copied = Withheld::Copied { place: "an argument".to_owned(), name: "A_KEY".to_owned() };
     assert_eq!(outgoing(&rule, "-DA=long-enough"), Err(copied));
-    assert_eq!(outgoing(&rule, "postgres"), Ok(Environment::new()));
+    assert_eq!(outgoing(&rule, "postgres"), Ok(()));
     rule.allowed.0.push("A_*".to_owned());
-    assert_eq!(outgoing(&rule, "-DA=long-enough"), Ok(Environment::new()));
+    assert_eq!(outgoing(&rule, "-DA=long-enough"), Ok(()));
 }
 
 #[test]
@@ -134,27 +121,22 @@ fn name() -> impl Strategy<Value = String> {
 proptest! {
     #[test]
     fn only_named_or_harmless_variables_travel(
-        all in prop::collection::btree_map(name(), "[a-z]{2}|ghp_x", 0..6),
+        all in prop::collection::btree_map(name(), "[a-e]{2}|hidden-text", 0..6),
         exact in prop::option::of(prop::collection::vec(name(), 0..3)),
         allowed in prop::collection::vec(name(), 0..3),
     ) {
         let mut all: Environment = all.into_iter().map(|(k, v)| (k.into(), v.into())).collect();
         let (exact, allowed) = (exact.map(Names), Names(allowed));
         let rule = Rule { exact, allowed, inherited: Some(all.clone()), ..Rule::default() };
-        let before = all.clone();
         rule.prepare(&mut all);
-        let outgoing = rule.outgoing(&all, &[]);
-        for (name, value) in outgoing.iter().flatten() {
-            let is_harmless = !is_secret(&name.to_string_lossy(), &value.to_string_lossy());
-            let is_open = rule.exact.is_none() || name == "PATH";
-            prop_assert!(rule.is_named(name) || is_harmless && is_open);
-        }
-        match outgoing {
-            Ok(sent) => prop_assert!(before.keys().all(|it| !rule.is_named(it) || sent.contains_key(it))),
-            Err(Withheld::Secret(name)) => {
-                prop_assert!(!is_of_session(&name) && (rule.exact.is_none() || name == "PATH"));
-            }
-            Err(other) => prop_assert!(false, "{other}"),
+        let secrets = rule.secret_names(&all);
+        prop_assert_eq!(rule.check_command(&all, &[]).is_ok(), secrets.is_empty());
+        for (name, value) in &all {
+            let text = name.to_string_lossy().into_owned();
+            let is_open = name == "PATH" || value.len() == 2 && text.ends_with(['X', 'Y']);
+            prop_assert!(rule.is_named(name) || rule.exact.is_none() || name == "PATH");
+            prop_assert!(rule.is_named(name) || is_open || secrets.contains(&text));
+            prop_assert!(!rule.is_named(name) || !secrets.contains(&text));
         }
     }
 
@@ -162,7 +144,7 @@ proptest! {
     fn any_text_is_judged(name in ".*", value in "(.|\n|[\"'=])*") {
         let is_short = |(_, found): &(&str, &str)| found.len() <= value.len();
         prop_assert!(assignments(&value).iter().all(is_short));
-        let with_token = format!("{value} ghp_x");
-        prop_assert!(is_secret(&name, &with_token));
+        let with_token = format!("{value} a://b:c@d");
+        prop_assert!(!is_harmless(&name, &with_token));
     }
 }

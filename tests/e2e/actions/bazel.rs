@@ -90,7 +90,8 @@ fn shares(package: &'static str, targets: &str, header: &str) {
     assert!(run > 20 && (reused, elsewhere) == (0, run), "{run} {reused} {elsewhere}\n{said}");
     members.take(WORKER).kill();
     let second = format!(
-        r#"meshed same test {targets} --remote_download_all; meshed rest build {targets} --remote_download_all
+        r#"echo "build --disk_cache=$HOME/disk" >> .bazelrc
+           meshed same test {targets} --remote_download_all; meshed rest build {targets} --remote_download_all
            products | diff ~/plain -
            replace() {{ rm -f ~/other; cp "$1" ~/other; echo "$2" >> ~/other; mount --bind ~/other "$1"; plain clean; }}
            replace {header} '#define OF_COLLEAGUE'; meshed header build {targets}; umount {header}

@@ -324,6 +324,39 @@ fn an_action_gets_a_usual_path_and_keeps_its_secrets_out_of_the_cache() {
     );
 }
 
+#[test]
+fn an_action_gets_the_true_values_of_the_kernel() {
+    let (client, ..) = &alone(&[]);
+    for line in
+        ["test -d /sys/fs/cgroup && echo 1 || echo 0", "cat /proc/sys/kernel/pid_max || echo 0"]
+    {
+        let plain =
+            String::from_utf8(Command::new("sh").args(["-c", line]).output().unwrap().stdout);
+        let script = Script::new("sh generate", files([("generate", line)]), &[]);
+        let result = client.execute(&script).result.unwrap();
+        assert_eq!(client.text(&result.stdout_digest), plain.unwrap(), "{line}");
+    }
+}
+
+#[test]
+fn an_action_for_another_platform_is_refused() {
+    let (client, ..) = &alone(&[]);
+    let [own, other] =
+        if cfg!(target_arch = "aarch64") { ["arm-a64", "x86-64"] } else { ["x86-64", "arm-a64"] };
+    for (name, value, runs) in [
+        ("OSFamily", "Linux", true),
+        ("ISA", own, true),
+        ("OSFamily", "windows", false),
+        ("ISA", other, false),
+    ] {
+        let mut script = Script::new("true", files([]), &[]);
+        let properties = vec![api::platform::Property { name: name.into(), value: value.into() }];
+        script.action.platform = Some(api::Platform { properties });
+        let refusal = client.begin(&script).err().map(|it| it.code());
+        assert_eq!(refusal, (!runs).then_some(Code::FailedPrecondition), "{name} {value}");
+    }
+}
+
 /// Imports an image that has a shell, and this text in `/release`.
 pub(super) fn import_image(user: &MeshHome, text: &str) {
     let directory = tempfile::tempdir().unwrap();

@@ -103,10 +103,10 @@ fn a_crate_depends_on_the_files_and_variables_that_it_reads_and_on_no_others() {
     project.edit("echo other > LICENSE; echo new > src/unused.rs");
     check(&project, ["unset", "first", "{7}", "day"], 0);
 
-    project.set("SHOP_URL", "shop.example");
+    project.set("SHOP_URL", "example");
     project.set("SHOP_MODE", "night");
     project.edit("printf second > 'a text'");
-    check(&project, ["shop.example", "second", "{7}", "night"], 3);
+    check(&project, ["example", "second", "{7}", "night"], 3);
 }
 
 #[test]

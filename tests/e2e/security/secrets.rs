@@ -44,7 +44,7 @@ impl Team {
         team
     }
 
-    /// Runs a line in the project, with an inherited variable that nothing marks as a secret.
+    /// Runs a line in the project, with two inherited variables that may be credentials.
     fn shell(&self, line: &str) -> Finished {
         let programs = binary().parent().unwrap().to_owned();
         let mut command = Command::new("sh");
@@ -101,13 +101,16 @@ fn no_marked_value_is_stored_by_another_member() {
     for (line, said) in SENDING {
         team.says(line, said).ok();
     }
-    let secret = "DB_PW may be a secret; remove it with env -u DB_PW, or allow it with --env DB_PW";
+    let secret = "DB_PW, PLAIN may be a secret; allow them with --env DB_PW --env PLAIN or";
     let copied = "an argument contains T_KEY, which may be a secret";
     let make = r#"echo 'const char *t = T;' > t.c; T_KEY=canary-argument mesh build --slots 0 --report - \
         -- sh -c 'cc -DT=\"$T_KEY\" -c t.c && ar rc t.a t.o'"#;
     for (line, said) in [
         ("DB_PW=canary-name mesh xargs --remote-only awk 1 ::: data/a", secret),
-        ("URL=a://b:canary-value@c mesh run --remote-only -- awk 1 data/a", "URL may be a secret"),
+        (
+            "URL=a://b:canary-value@c mesh run --remote-only -- awk 1 data/a",
+            "--env PLAIN --env URL",
+        ),
         ("DB_PW=canary-unread mesh run --remote-only -- cat data/a", "run by n1"),
         ("DB_PW=canary-allowed mesh run --remote-only --env DB_PW -- tac data/a", "run by n1"),
         ("mesh run --remote-only -- sh -c 'cat data/k* | wc'", "data/key, which mesh does not"),
@@ -223,7 +226,7 @@ fn a_report_lists_what_each_member_received() {
     assert_eq!(sent("mesh build --slots 0 --report report -- cc -c a.c").0, json!(["a.c"]));
     assert_eq!(
         sent("mesh xargs --remote-only --report report 'cat data/{}' ::: a b"),
-        (json!(["data/a", "data/b"]), json!(["HOME", "MESH_HOME", "PATH", "PLAIN", "PWD"]))
+        (json!(["data/a", "data/b"]), json!(["HOME", "MESH_HOME", "PATH", "PWD"]))
     );
 }
 
@@ -266,7 +269,7 @@ fn local_work_is_neither_sent_nor_announced_even_after_a_restart() {
 fn a_keeper_that_restarts_gets_the_variables_of_a_job_again() {
     let mut team = Team::new();
     team.shell("mesh pause").ok();
-    let line = "mesh submit -- mesh xargs 'sleep {}; echo $PLAIN | wc -c' ::: 0 2";
+    let line = "mesh submit -- mesh xargs --env PLAIN 'sleep {}; echo $PLAIN | wc -c' ::: 0 2";
     team.shell(line).ok();
     drop(team.members.take(0));
     // Its owner knows only this address.

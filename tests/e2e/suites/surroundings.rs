@@ -63,6 +63,108 @@ fn a_token_keeps_only_the_commands_at_home_that_may_read_it() {
     }
 }
 
+/// Variables of a desktop and of a job that no list knows.
+const ODD: [(&str, &str); 6] = [
+    ("ACME_BUILD_REF", "431905a0c3a7de6fd4c560112e1365ca30b6adf6"),
+    ("INPUT_NODE-VERSION", "lts/hydrogen"),
+    ("ORACLE", "scott/tiger@db"),
+    ("TOKEN", "5f3a9c0e71d2b864"),
+    ("XZ_OPT", "--check=sha256"),
+    ("VSCODE_GIT_IPC_AUTH_TOKEN", "of-the-editor"),
+];
+
+#[test]
+fn a_command_has_its_plain_output_whichever_variables_stay_here() {
+    let members = TestMesh::on_loopback(2);
+    members.home(0).ok(["pause"]);
+    let place = Place::with(&[
+        ("data", "b\na\n"),
+        ("sorts.sh", "set -e; export A=$1\nsort data"),
+        ("window.sh", "echo $WINDOW $LINES $SSH_HOST $KITTY_PID $SHLVL"),
+        ("editor.sh", "echo $VSCODE_GIT_IPC_AUTH_TOKEN"),
+    ]);
+    let usual = [
+        ("WINDOW", "7"),
+        ("LINES", "500"),
+        ("SSH_HOST", "staging"),
+        ("KITTY_PID", "9"),
+        ("SHLVL", "4"),
+    ];
+    let variables = [&ODD[..], &usual].concat();
+    let releasing =
+        "--env ACME_BUILD_REF --env INPUT_NODE-VERSION --env ORACLE --env TOKEN --env XZ_OPT";
+    for (options, line, said) in [
+        ("", "sort data", "run by n1"),
+        ("", "sh sorts.sh", "run by n1"),
+        ("", "sh window.sh", "run by n1"),
+        ("", "bash window.sh", releasing),
+        ("", "sh editor.sh", "--env VSCODE_GIT_IPC_AUTH_TOKEN or"),
+        ("", "printenv ORACLE", "--env ORACLE or"),
+        ("", "awk 1 data", releasing),
+        (releasing, "awk 1 data", "run by n1"),
+    ] {
+        let words = Vec::from_iter(line.split(' '));
+        let mut plain = Command::new(words[0]);
+        plain.args(&words[1..]).envs(variables.iter().copied()).current_dir(&place.0);
+        let all = format!("run --remote-only {options} -- {line}");
+        let done = place.mesh(members.home(0), &variables, &Vec::from_iter(all.split_whitespace()));
+        assert_eq!(done.stdout, finished(plain.output().unwrap()).stdout, "{line}");
+        assert!(done.stderr.contains(said), "{line}: {done:?}");
+    }
+    // An installed tool reads this one.
+    let done =
+        place.mesh(members.home(0), &ODD, &["run", "--remote-only", "--", "xz", "-k", "data"]);
+    assert!(done.stderr.contains("--env XZ_OPT or"), "{done:?}");
+    place.shell("xz -l data.xz | grep SHA-256");
+    // A job is refused at once if its work would be in vain.
+    let submit = |script| {
+        place.mesh(
+            members.home(0),
+            &ODD,
+            &["submit", "--", "mesh", "xargs", "sh", script, ":::", "a", "b"],
+        )
+    };
+    assert_eq!(submit("sorts.sh").code, Some(0));
+    assert!(submit("editor.sh").stderr.contains("--env VSCODE_GIT_IPC_AUTH_TOKEN"));
+}
+
+#[test]
+fn odd_variables_keep_only_the_tests_at_home_that_read_them() {
+    if !has_pytest() {
+        return;
+    }
+    let members = TestMesh::on_loopback(2);
+    members.home(0).ok(["pause"]);
+    for (body, is_elsewhere, code) in [
+        ("pass", true, 0),
+        ("assert not os.getenv('ORA' + 'CLE')", false, 1),
+        ("assert not any('tiger' in it for it in os.environ.values())", false, 1),
+    ] {
+        let place = Place::with(&[("test_a.py", &format!("import os\ndef test_a(): {body}"))]);
+        let done = place.mesh(members.home(0), &ODD, &["test", "--remote-only", "--json"]);
+        let found = (done.stdout.contains(r#""worker":"n1""#), done.code);
+        assert_eq!(found, (is_elsewhere, Some(code)), "{body}: {done:?}");
+    }
+}
+
+#[test]
+fn a_command_gets_the_true_values_of_the_kernel() {
+    let members = TestMesh::on_loopback(2);
+    members.home(0).ok(["pause"]);
+    let place =
+        Place::with(&[("asks.sh", "cd /; test -e /proc/sys/kernel/pid_max && echo 1 || echo 0")]);
+    for line in [
+        "sh asks.sh",
+        "cat /sys/devices/system/cpu/possible; :",
+        "grep -c proc /proc/filesystems; :",
+    ] {
+        let plain = Command::new("sh").args(["-c", line]).current_dir(&place.0).output().unwrap();
+        let done =
+            place.mesh(members.home(0), &[], &["run", "--remote-only", "--", "sh", "-c", line]);
+        assert_eq!(done.stdout, finished(plain).stdout, "{line}");
+    }
+}
+
 #[test]
 fn a_umask_closes_no_tracked_file_and_no_environment() {
     let members = TestMesh::on_loopback(2);
@@ -210,7 +312,11 @@ fn xargs_reads_a_table_as_spreadsheets_save_it() {
 
 #[test]
 fn a_variable_counts_only_for_the_commands_that_may_read_it() {
-    let place = Place::with(&[("data", "b\na\n"), ("script.sh", "sort data")]);
+    let place = Place::with(&[
+        ("data", "b\na\n"),
+        ("script.sh", "sort data"),
+        ("uses.sh", "echo $JOB_NUMBER $KITTY_PID"),
+    ]);
     let home = MeshHome::new();
     let python = |code| vec!["/usr/bin/python3", "-c", code];
     for (name, words, is_reused) in [
@@ -222,7 +328,13 @@ fn a_variable_counts_only_for_the_commands_that_may_read_it() {
         ("JOB_NUMBER", vec!["sh", "-c", "echo $JOB_NUMBER"], false),
         ("JOB_NUMBER", vec!["sh", "-c", "A=JOB; eval echo \\$${A}_NUMBER"], false),
         ("JOB_NUMBER", vec!["sh", "-c", "env | grep ^JOB"], false),
-        ("JOB_NUMBER", vec!["sh", "script.sh"], false),
+        ("JOB_NUMBER", vec!["sh", "script.sh"], true),
+        ("JOB_NUMBER", vec!["sh", "uses.sh"], false),
+        ("JOB_NUMBER", vec!["sh", "-c", "printenv HOME"], true),
+        ("KITTY_PID", vec!["bash", "script.sh"], true),
+        ("KITTY_PID", vec!["bash", "uses.sh"], false),
+        ("KITTY_PID", vec!["env"], false),
+        ("LINES", vec!["bash", "script.sh"], false),
         ("JOB_NUMBER", vec!["sh", "-c", "A=JOB; echo $((${A}_NUMBER))"], false),
         ("JOB_NUMBER", vec!["grep", "-ac", "JOB_.*=2\\|$", "/proc/self/environ"], false),
         ("JOB_NUMBER", python("import posix; print(posix.environ[b'JOB_' + b'NUMBER'])"), false),
@@ -237,7 +349,8 @@ fn a_variable_counts_only_for_the_commands_that_may_read_it() {
     ] {
         let run = |value| {
             let variables = [(name, value), ("LAST", "1")];
-            place.mesh(&home, &variables, &[&["run", "--"], &words[..]].concat())
+            let start = if words[0] == "bash" { "run --repeatable --" } else { "run --" };
+            place.mesh(&home, &variables, &Vec::from_iter(start.split(' ').chain(words.clone())))
         };
         let [_, _, other] = ["1", "1", "2"].map(run);
         assert_eq!(other.stderr.contains("1 reused"), is_reused, "{name} {words:?} {other:?}");

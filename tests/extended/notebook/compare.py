@@ -18,7 +18,7 @@ HIDE = 'mount -t tmpfs none "$1" && mount -t tmpfs none "$2" && shift 2 && exec 
 
 
 def variables(place, home):
-    """Returns a small environment, because a likely secret would keep commands at home."""
+    """Returns a small environment, because a secret would keep commands at home."""
     return {"PATH": "/usr/bin:/bin", "HOME": str(place), "MESH": MESH, "MESH_HOME": str(place / home)}
 
 

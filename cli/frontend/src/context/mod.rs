@@ -482,7 +482,7 @@ impl<'a> Context<'a> {
                 LocalReason::Unclear("a library that only a mapped run path leads to").into()
             );
         }
-        secrets::check(&self, &draft.arguments)?;
+        secrets::check(&self, &draft)?;
         self.roots.insert(self.program.clone());
         let closure = self.closure()?;
         check_library_path(&self, &closure)?;

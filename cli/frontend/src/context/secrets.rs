@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 use mesh_protocol::disclosure::{Withheld, assignments};
 use mesh_store::files;
 
-use super::Context;
+use super::{Context, Draft};
 use crate::link::crates::Words;
 use crate::reason::{LocalReason, PlanResult};
 use crate::view::View;
@@ -27,11 +27,11 @@ const VARIABLES_BYTES_MAX: u64 = 1 << 20;
 /// Directories of installed files, which no build has written.
 const INSTALLED: &[&str] = &["/usr/include/", "/usr/lib/", "/usr/lib64/", "/usr/libexec/"];
 
-/// Values and names of the likely secrets in the environment of mesh itself. Most variables of a call come from there.
+/// Values and names of the secrets in the environment of mesh itself. Most variables of a call come from there.
 pub(super) type Inherited = OnceLock<Vec<(String, String)>>;
 
-/// Rejects a call if an argument or a file of its view contains the value of a likely secret.
-pub(super) fn check(context: &Context<'_>, arguments: &[String]) -> PlanResult<()> {
+/// Rejects a call if an argument, a variable or a file of its view contains the value of a secret.
+pub(super) fn check(context: &Context<'_>, draft: &Draft) -> PlanResult<()> {
     let directories =
         context.variable(PACKAGE).into_iter().flat_map(|it| Path::new(it).ancestors());
     let places = directories.map(|directory| directory.join(VARIABLES_FILE));
@@ -51,7 +51,9 @@ pub(super) fn check(context: &Context<'_>, arguments: &[String]) -> PlanResult<(
     if secrets.0.is_empty() {
         return Ok(());
     }
-    secrets.check_arguments(arguments).map_err(LocalReason::Withheld)?;
+    let variables = draft.environment.iter().filter(|(name, _)| !rule.is_named(name.as_ref()));
+    let texts = Vec::from_iter(draft.arguments.iter().chain(variables.map(|it| it.1)));
+    secrets.check_arguments(&texts).map_err(LocalReason::Withheld)?;
     let (values, names): (Vec<&str>, Vec<&str>) = secrets.0.into_iter().unzip();
     let words = Words::new(&values)?;
     for (path, known) in &context.view.regular_files {

@@ -4,18 +4,16 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
-use mesh_protocol::disclosure::{self, ROOT_VARIABLE};
+use mesh_protocol::disclosure::{
+    Environment, ROOT_VARIABLE, is_mentioned, is_of_session, leads_to_service,
+};
 use mesh_store::privacy::{Inquiry, Naming, Owners};
 use serde::Serialize;
 
 use super::block::InputBlock;
-use super::text::has_word;
 
 /// Umask of commands with a fixed environment.
 const UMASK: u32 = 0o022;
-
-/// Variables that no command gets: the books of the caller's shell, and the secrets of mesh.
-const DROPPED_VARIABLES: &[&str] = &["_", "MESH_FUNCTION_TOKEN", "MESH_TICKET", "OLDPWD", "SHLVL"];
 
 /// A command as the user gave it.
 #[derive(Clone, Debug, Serialize)]
@@ -34,9 +32,6 @@ pub struct RecordedCommand {
     /// Its standard input, if it is one of many. Without one, its encoding is that of release 0.1.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub input: Option<InputBlock>,
-    /// Variables of the session that it gets, because the user has named them.
-    #[serde(skip)]
-    pub named_variables: Vec<String>,
     /// Names of further programs whose results depend only on their files and variables.
     #[serde(skip)]
     pub repeatable: Vec<String>,
@@ -85,12 +80,6 @@ impl RecordedCommand {
             .for_each(|it| inquiry.name(&it, Naming::Exact));
     }
 
-    /// Notes which of its variables the user has named.
-    pub fn note_named_variables(&mut self, rule: &disclosure::Rule) {
-        let named = self.environment.keys().filter(|name| rule.is_named(name));
-        self.named_variables = named.map(|name| name.to_string_lossy().into_owned()).collect();
-    }
-
     /// Returns a command with the environment of this process.
     pub fn new(words: Vec<OsString>, directory: PathBuf) -> Self {
         let environment = std::env::vars_os().collect();
@@ -101,7 +90,6 @@ impl RecordedCommand {
             compares_times: false,
             listed: Vec::new(),
             input: None,
-            named_variables: Vec::new(),
             repeatable: Vec::new(),
         }
     }
@@ -111,18 +99,18 @@ impl RecordedCommand {
         self.environment.contains_key(OsStr::new(ROOT_VARIABLE)).then_some(UMASK)
     }
 
-    /// Removes the variables that the command does not get. Tests get those of the session, because they may skip
-    /// themselves otherwise.
-    pub fn without_dropped_variables(mut self, is_test: bool) -> Self {
-        self.environment.retain(|name, _| {
+    /// Returns the variables that are part of its key. Of those of the session that its words do not name, that has
+    /// only the names of the services, so that a result holds in each window.
+    pub fn lasting_variables(&self) -> Environment {
+        let mut variables = self.environment.clone();
+        variables.retain(|name, value| {
             let name = name.to_string_lossy();
-            let is_wanted = || {
-                self.named_variables.iter().any(|it| disclosure::matches(it, &name))
-                    || self.words.iter().any(|word| has_word(&word.to_string_lossy(), &name))
-            };
-            !DROPPED_VARIABLES.contains(&&*name)
-                && (is_test || !disclosure::is_of_session(&name) || is_wanted())
+            if !is_of_session(&name) || is_mentioned(&name, &self.words) {
+                return true;
+            }
+            value.clear();
+            leads_to_service(&name)
         });
-        self
+        variables
     }
 }

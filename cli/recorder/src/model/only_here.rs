@@ -21,8 +21,8 @@ pub enum OnlyHere {
     #[error("{0}")]
     Uncacheable(Uncacheable),
     /// One of its variables must not leave this machine.
-    #[error("{0}")]
-    Withheld(Withheld),
+    #[error(transparent)]
+    Withheld(#[from] Withheld),
     /// One of its files must not leave this machine.
     #[error("it asked for {}, which mesh does not send to other members (--share with this path allows it)", shown(.0))]
     PrivateFile(PathBuf),

@@ -68,6 +68,12 @@ pub(crate) fn is_installed(file: &Path) -> bool {
         || INSTALLED.iter().any(|part| text.contains(part))
 }
 
+/// Returns true for the name of a shared library.
+pub(crate) fn is_library(file: &Path) -> bool {
+    let text = file.to_string_lossy();
+    text.ends_with(".so") || text.contains(".so.")
+}
+
 /// Returns true for a module of the user.
 pub(crate) fn is_source(path: &Path) -> bool {
     path.extension().is_some_and(|it| it == "py") && !is_installed(path)
@@ -166,6 +172,12 @@ pub(crate) fn shows_state(path: &Path) -> bool {
         |name| ["cmdline", "cwd", "environ", "exe", "fd", "root"].iter().any(|it| name == *it);
     (path.starts_with("/proc") || path.starts_with("/sys"))
         && !path.iter().skip(3).any(is_of_command)
+}
+
+/// Returns true for a path in `/sys` or `/proc` that counts as constant, or leads to one.
+pub(crate) fn describes_kernel(path: &Path) -> bool {
+    path.starts_with("/sys") && !may_be_absent(path)
+        || CONSTANTS.iter().any(|it| path.starts_with(it))
 }
 
 /// Returns true for a name of an input that a process has open.

@@ -9,10 +9,12 @@ pub(crate) fn printable(text: &str) -> String {
 }
 
 /// Returns true if a text has a word, other than as a part of a longer name.
-pub(crate) fn has_word(text: &str, word: &str) -> bool {
-    let is_of_name = |it: char| it.is_ascii_alphanumeric() || it == '_';
-    text.match_indices(word).any(|(at, _)| {
-        !(word.starts_with(is_of_name) && text[..at].ends_with(is_of_name)
-            || word.ends_with(is_of_name) && text[at + word.len()..].starts_with(is_of_name))
+pub(crate) fn has_word(text: &(impl AsRef<[u8]> + ?Sized), word: &str) -> bool {
+    let is_of_name =
+        |it: Option<&u8>| it.is_some_and(|it| it.is_ascii_alphanumeric() || *it == b'_');
+    let (text, word) = (text.as_ref(), word.as_bytes());
+    memchr::memmem::find_iter(text, word).any(|at| {
+        !(is_of_name(word.first()) && is_of_name(text[..at].last())
+            || is_of_name(word.last()) && is_of_name(text.get(at + word.len())))
     })
 }

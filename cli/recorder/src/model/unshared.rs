@@ -103,9 +103,6 @@ pub enum Unshareable {
     /// The command must not leave this machine.
     #[error("{0}")]
     Withheld(Withheld),
-    /// A part of its environment must not leave this machine.
-    #[error("one of its variables may be a secret")]
-    SecretVariable,
     /// Its standard input may come from a private file.
     #[error("its input is a block of --pipe")]
     PipedInput,

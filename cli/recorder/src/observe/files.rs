@@ -113,6 +113,15 @@ impl<S: Supply> FileTrace<S> {
         Observed { seen: seen.collect(), facts: self.facts.clone() }
     }
 
+    /// Returns the paths that the command has read, or may have changed.
+    pub(super) fn with_content(&self) -> impl Iterator<Item = &Path> {
+        let read = self
+            .seen
+            .iter()
+            .filter(|it| matches!(it.1, Observation::Entry { content: Some(_), .. }));
+        read.map(|it| it.0).chain(self.own.keys()).map(PathBuf::as_path)
+    }
+
     /// Returns the paths that the command may have changed.
     pub(crate) fn own(&self) -> &BTreeMap<PathBuf, Own> {
         &self.own

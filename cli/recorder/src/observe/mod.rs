@@ -7,6 +7,7 @@ mod dependencies;
 mod files;
 pub mod flows;
 pub mod host;
+mod kernel;
 mod needs;
 mod nondeterminism;
 mod npm;

@@ -20,6 +20,7 @@ use mesh_watch::{Change, Peer, Pid, SystemCall, read_arguments};
 use super::dates::DateFinder;
 use super::dependencies::DependencyFinder;
 use super::files::FileTrace;
+use super::kernel::KernelFiles;
 use super::nondeterminism::NondeterminismFinder;
 use super::npm;
 use super::overlap::Claims;
@@ -70,6 +71,8 @@ pub(crate) struct Trace<S = NoSupplier> {
     is_disturbed: bool,
     /// The result may depend on the files about the machine, and the sandbox lacks these.
     lacks_machine: bool,
+    /// Set in a sandbox.
+    kernel: Option<KernelFiles>,
 }
 
 /// Returns the name of the program that a thread runs. All tools of uutils are links to one program.
@@ -88,6 +91,7 @@ impl<S: Supply> Trace<S> {
         let mut trace = Self {
             lacks_machine: supplier.is_some()
                 && !environment.contains_key(OsStr::new(PYTHON_CALLS)),
+            kernel: supplier.is_some().then(KernelFiles::default),
             files: FileTrace::new(contents, supplier),
             claims: Claims::new(),
             nondeterminism: NondeterminismFinder::default(),
@@ -231,13 +235,23 @@ impl<S: Supply> Trace<S> {
     pub(crate) fn end(&mut self) {
         self.nondeterminism.take_facts().into_iter().for_each(|fact| self.files.add_fact(fact));
         self.check_unique_names();
+        self.check_kernel_files();
         self.files.check();
     }
 
     /// Ends the trace of a test that ran in `directory`, and returns its sections.
     pub(crate) fn end_test(&mut self, directory: &Path, tmpdir: Option<&OsString>) -> Vec<Section> {
+        self.check_kernel_files();
         self.files.end_section();
         self.files.end_test(directory, tmpdir)
+    }
+
+    fn check_kernel_files(&mut self) {
+        if let Some(file) =
+            self.kernel.as_mut().and_then(|it| it.lacking(self.files.with_content()))
+        {
+            self.files.forbid_reuse(SandboxLimit::MachineFile(file));
+        }
     }
 
     fn check_unique_names(&mut self) {
@@ -271,6 +285,7 @@ impl<S: Supply> Trace<S> {
             self.files.resolve(&path, false);
         }
         let Some(place) = self.files.resolve(&path, true) else { return };
+        self.kernel.iter_mut().for_each(|it| it.look_at(&place));
         if system::effect_of(&place) == Effect::Seen {
             let profile = self.profiles.of(pid);
             // The content stands for the time by which Python accepts a compiled module.
@@ -308,6 +323,7 @@ impl<S: Supply> Trace<S> {
         let is_new_only = has(libc::O_CREAT) && has(libc::O_EXCL);
         let follows = !has(libc::O_NOFOLLOW) && !is_new_only;
         let Some(place) = self.files.resolve(&path, follows) else { return };
+        self.kernel.iter_mut().for_each(|it| it.look_at(&place));
         // Runtimes give their threads other names.
         let is_setting = kinds::is_runtime_setting(&place, || tool_of(pid));
         let effect = if is_setting { Effect::None } else { system::effect_of(&place) };
@@ -408,8 +424,10 @@ impl<S: Supply> Trace<S> {
         if !self.is_test {
             self.nondeterminism.execute(pid, (&path, &program), named.as_deref(), &words);
         }
+        self.kernel.iter_mut().for_each(|it| it.execute(&name, &words));
         self.imports.execute(pid, &path, named.as_deref(), &words);
-        for fact in self.variables.execute(&program, named.as_deref(), &words) {
+        let read = |path: &Path| self.files.read_for(pid, path);
+        for fact in self.variables.execute((&program, named.as_deref()), &words, read) {
             self.files.add_fact(fact);
         }
         if let Some(dates) = &mut self.dates

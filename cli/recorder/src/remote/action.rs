@@ -151,13 +151,8 @@ impl ActionPlanner {
         sources.check_names(action.inputs)?;
         let texts = action.words.iter().chain(action.environment.values());
         sources.check_text(&Vec::from_iter(texts.map(String::as_str)).join("\n"))?;
-        let variables = sharing.rule.outgoing(&command.environment, &command.words);
-        match variables.map_err(OnlyHere::Withheld)? == command.environment {
-            true => Ok((command, sharing, sources)),
-            false => {
-                Err(OnlyHere::Other("one of its variables is a secret of the session".to_owned()))
-            }
-        }
+        sharing.rule.check_command(&command.environment, &command.words)?;
+        Ok((command, sharing, sources))
     }
 
     /// Reads the private files once for each invocation, because users change them between builds, and again for each

@@ -128,7 +128,7 @@ impl RemoteCommand {
             check_changes(report.changes, &self.sharing, &self.writable, self.is_test)?;
         self.compare(&mut report)?;
         // After the comparison, so that only files are searched that this machine has.
-        self.left_behind.check(&self.source.0.words, &report.observed, self.is_test)?;
+        self.left_behind.check(&report.observed, self.is_test)?;
         Ok(report)
     }
 

@@ -101,25 +101,24 @@ impl RemotePlanner {
         prediction: &Prediction,
         mut options: RecordOptions,
     ) -> Result<RemoteCommand, OnlyHere> {
-        let command = command.without_dropped_variables(options.is_test());
         let keys = command.keys_of_many(&self.store, options).map_err(OnlyHere::of_error)?;
         let path = command.environment.get(OsStr::new("PATH")).map(|it| it.as_os_str());
         let first =
             command.words.first().and_then(|it| table::find(it.as_ref(), &command.directory, path));
-        let is_tool = first.is_some_and(|it| table::is_repeatable(&it, &[]));
+        let is_tool = first.as_ref().is_some_and(|it| table::is_repeatable(it, &[]));
         // The memo of thunks knows nothing about grounds.
         options.is_new |= !is_tool;
         let is_probed = !is_tool
             && !options.is_test()
             && !matches!(options.role, Role::Hosted(_))
             && Probe::suits(&command.words, &command.directory, &command.environment);
-        let mut sent = command.environment.clone();
-        // Nobody could run the command of a job again.
-        let is_visible = !prediction.is_final && (is_tool || is_probed || options.is_test());
-        let left_behind =
-            self.secrets.leave_behind(&self.sharing.rule, &mut sent, &command.words, is_visible);
-        let variables = self.sharing.rule.outgoing(&sent, &command.words);
-        let variables = Variables(variables.map_err(OnlyHere::Withheld)?);
+        let is_visible = is_tool || is_probed || options.is_test();
+        let (sent, left_behind) =
+            self.secrets.leave_behind(&self.sharing.rule, &command, is_visible)?;
+        if prediction.is_final && !options.is_test() {
+            left_behind.foresee(prediction, first.as_deref())?;
+        }
+        let variables = Variables(sent);
         let words =
             Vec::from_iter(command.words.iter().map(|it| it.to_string_lossy().into_owned()));
         let mut spec = self.spec(&command, options, &words)?;

@@ -1,113 +1,121 @@
-//! Likely secrets that stay behind while their command runs on another member.
+//! Secrets that stay behind while their command runs on another member.
 //!
-//! Its result counts only if the command has not read them. That is seen for repeatable tools, which read none, and for
-//! Python with the probe. A test may also use other programs: it runs here again unless it passes.
+//! Its result counts only if the command has not read them. That is seen for repeatable tools, and for Python with the
+//! probe. A test may also use other programs: it runs here again unless it passes.
 
-use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use mesh_protocol::disclosure::{Environment, Rule, Withheld};
-use mesh_protocol::name::Digest;
-use mesh_store::files;
+use mesh_protocol::disclosure::{Environment, Rule, Withheld, is_mentioned, is_of_session};
 use parking_lot::Mutex;
 
-use crate::model::fact::Fact;
-use crate::model::listing::FILE;
-use crate::model::observation::Observation;
+use super::prediction::Prediction;
+use crate::model::command::RecordedCommand;
+use crate::model::footprint::Use;
 use crate::model::observed::Observed;
-use crate::model::only_here::OnlyHere;
-use crate::model::system::{is_installed, source_of};
-use crate::model::text::has_word;
-use crate::programs::content::SEARCHED_BYTES_MAX;
+use crate::model::system::is_library;
 use crate::programs::table;
-
-/// Words with which a shell or a tool shows all variables.
-const SHOW_ALL: [&str; 5] = ["env", "environ", "export", "printenv", "set"];
-
-/// Maximum size of a file that may be a script.
-const SCRIPT_BYTES_MAX: u64 = 1 << 20;
-
-/// Maximum number of files whose search is remembered.
-const SEARCHED_MAX: usize = 1 << 16;
+use crate::replay::variables::{ChangedVariables, are_reads_seen, is_machine_code, lists_all};
 
 /// Experience with the secrets of similar commands.
 #[derive(Debug, Default)]
 pub(super) struct Secrets {
-    /// One has needed them, so that the others stay here from the start.
-    are_needed: AtomicBool,
-    /// Name of a secret in each searched content.
-    searched: Mutex<BTreeMap<Digest, Option<String>>>,
+    /// Those that one has needed, so that the others stay here from the start.
+    needed: Mutex<BTreeSet<String>>,
+    /// The last search for their names.
+    search: Mutex<ChangedVariables>,
+    /// The files of a job that were searched.
+    foreseen: Mutex<BTreeSet<PathBuf>>,
 }
 
 /// The secrets that one command has not received.
 #[derive(Debug, Default)]
-pub(super) struct LeftBehind(Vec<String>, Arc<Secrets>);
+pub(super) struct LeftBehind(BTreeSet<String>, Arc<Secrets>);
 
 impl Secrets {
-    /// Removes the secrets from an environment, if the reads of its command will be visible.
+    /// Returns the variables that travel with a command, unless it may read a secret. `is_visible` is true if its
+    /// reads will be seen.
     pub(super) fn leave_behind(
         self: &Arc<Self>,
         rule: &Rule,
-        environment: &mut Environment,
-        words: &[OsString],
+        command: &RecordedCommand,
         is_visible: bool,
-    ) -> LeftBehind {
-        let may_leave = is_visible && !self.are_needed.load(Ordering::Relaxed);
-        let names = if may_leave { rule.remove_secrets(environment, words) } else { Vec::new() };
-        LeftBehind(names, Arc::clone(self))
+    ) -> Result<(Environment, LeftBehind), Withheld> {
+        let names = BTreeSet::from_iter(rule.secret_names(&command.environment));
+        let needed = self.needed.lock().clone();
+        let may_read = |name: &&String| {
+            !is_visible && !is_of_session(name)
+                || needed.contains(*name)
+                || is_mentioned(name, &command.words)
+        };
+        require_none(names.iter().filter(may_read).cloned())?;
+        let mut sent = command.environment.clone();
+        sent.retain(|name, _| !names.contains(&*name.to_string_lossy()));
+        rule.check_command(&sent, &command.words)?;
+        Ok((sent, LeftBehind(names, Arc::clone(self))))
     }
 }
 
+fn require_none(read: impl IntoIterator<Item = String>) -> Result<(), Withheld> {
+    let read = Vec::from_iter(read);
+    if read.is_empty() { Ok(()) } else { Err(Withheld::Secret(read)) }
+}
+
 impl LeftBehind {
-    /// Fails if a command with these words may have read one of them.
-    pub(super) fn check(
-        &self,
-        words: &[OsString],
-        observed: &Observed,
-        is_test: bool,
-    ) -> Result<(), OnlyHere> {
-        let Some(first) = self.0.first() else { return Ok(()) };
-        let shows_all =
-            |word: &OsString| SHOW_ALL.iter().any(|it| has_word(&word.to_string_lossy(), it));
-        let read = observed.facts.iter().find_map(|fact| match fact {
-            Fact::Variable(name) if name == "*" && !is_test => Some(first),
-            Fact::Variable(name) => self.0.iter().find(|it| *it == name),
-            Fact::Ran(file) if file.ends_with("env") || file.ends_with("printenv") => Some(first),
-            Fact::Ran(file) if !table::is_repeatable(file, &[]) => Some(first),
-            _ => None,
-        });
-        let has_tools = observed.facts.iter().any(|fact| matches!(fact, Fact::Ran(_)));
-        let read = read.or((has_tools && words.iter().any(shows_all)).then_some(first)).cloned();
-        let named =
-            || observed.seen.iter().find_map(|(path, seen)| self.named_in(path.as_ref(), seen));
-        let Some(name) = read.or_else(named) else { return Ok(()) };
-        self.1.are_needed.fetch_or(!is_test, Ordering::Relaxed);
-        Err(OnlyHere::Withheld(Withheld::Secret(name)))
+    /// Fails if a run may have read one of them.
+    pub(super) fn check(&self, observed: &Observed, is_test: bool) -> Result<(), Withheld> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        let mut read = self.with_search(|it| it.named_by(observed).0);
+        let lists_all = lists_all(&observed.facts);
+        let may_read = |name: &&String| match (is_of_session(name), is_test) {
+            (true, true) => false,
+            (false, false) => !are_reads_seen(&observed.facts),
+            _ => lists_all,
+        };
+        read.extend(self.0.iter().filter(may_read).cloned());
+        if !is_test {
+            self.1.needed.lock().extend(read.iter().cloned());
+        }
+        require_none(read)
     }
 
-    /// Returns the name of a secret that a script or a program of the user contains.
-    fn named_in(&self, file: &Path, seen: &Observation) -> Option<String> {
-        let Observation::Entry { found, content: Some(content), .. } = seen else { return None };
-        let is_code = found.length <= SCRIPT_BYTES_MAX || found.mode & 0o111 != 0;
-        // The probe sees the reads of Python.
-        let is_python = source_of(file).is_some() || file.extension().is_some_and(|it| it == "py");
-        if found.kind != FILE || !is_code || is_python || is_installed(file) {
-            return None;
-        }
-        let mut searched = self.1.searched.lock();
-        if searched.len() >= SEARCHED_MAX {
-            searched.clear();
-        }
-        let search = || {
-            let bytes = files::read(file, SEARCHED_BYTES_MAX).unwrap_or_default();
-            self.0
-                .iter()
-                .find(|name| memchr::memmem::find(&bytes, name.as_bytes()).is_some())
-                .cloned()
+    /// Fails if the files of a job's command show that it may read one of them. Its work would be in vain.
+    pub(super) fn foresee(
+        &self,
+        prediction: &Prediction,
+        first: Option<&Path>,
+    ) -> Result<(), Withheld> {
+        let all = prediction.common.iter().chain(&prediction.own);
+        let mut files = all.filter(|(_, used)| **used == Use::Read).map(|(path, _)| path);
+        let is_unknown_program = |file: &Path| {
+            file.metadata().is_ok_and(|it| it.permissions().mode() & 0o111 != 0)
+                && Some(file) != first
+                && !is_library(file)
+                && is_machine_code(file)
+                && !table::is_repeatable(file, &[])
         };
-        searched.entry(*content).or_insert_with(search).clone()
+        let others = Vec::from_iter(self.0.iter().filter(|it| !is_of_session(it)).cloned());
+        files.try_for_each(|file| match file {
+            _ if self.0.is_empty()
+                || !file.is_file()
+                || !self.1.foreseen.lock().insert(file.clone()) =>
+            {
+                Ok(())
+            }
+            _ if is_unknown_program(file) => require_none(others.clone()),
+            _ => require_none(self.with_search(|it| it.search(file, None).0)),
+        })
+    }
+
+    fn with_search<T>(&self, use_it: impl FnOnce(&mut ChangedVariables) -> T) -> T {
+        let mut search = self.1.search.lock();
+        if search.names != self.0 {
+            *search = ChangedVariables::of_secrets(self.0.clone());
+        }
+        use_it(&mut search)
     }
 }

@@ -86,7 +86,6 @@ impl Bench {
             compares_times: false,
             listed: Vec::new(),
             input: None,
-            named_variables: Vec::new(),
             repeatable: Vec::new(),
         };
         let own = [(directory.join("in"), Use::Read), (directory.join("out"), Use::Written)];

@@ -31,10 +31,7 @@ impl RecordedCommand {
 
     /// Returns both keys of such a command.
     pub fn keys_of_many(&self, store: &Store, options: RecordOptions) -> Result<Keys, BuildError> {
-        let plan = options.plan(store);
-        self.clone()
-            .without_dropped_variables(options.is_test())
-            .keys(&plan, &foreign_descriptors())
+        self.keys(&options.plan(store), &foreign_descriptors())
     }
 
     pub(crate) fn keys(&self, plan: &RecordingPlan, foreign: &[u32]) -> Result<Keys, BuildError> {
@@ -54,8 +51,9 @@ impl RecordedCommand {
             let bytes = codec::encode(KEY, &all).map_err(|it| BuildError::new(ErrorKind::Data, it));
             bytes.map(|bytes| Digest::of(&bytes))
         };
+        let whole = Self { environment: self.lasting_variables(), ..self.clone() };
         let bare = Self { environment: Default::default(), ..self.clone() };
         // A command that really has no variables has other keys.
-        Ok(Keys { whole: key(self)?, bare: Digest::of(&key(&bare)?.sha256) })
+        Ok(Keys { whole: key(&whole)?, bare: Digest::of(&key(&bare)?.sha256) })
     }
 }

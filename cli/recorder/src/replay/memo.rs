@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh_protocol::codec::{self, Format};
-use mesh_protocol::disclosure::Environment;
+use mesh_protocol::disclosure::{Environment, is_of_session};
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_store::{BuildError, Store, files};
 use parking_lot::Mutex;
 
+use super::key::Keys;
 use super::variables::{ChangedVariables, VariableFingerprints, are_reads_seen};
 use crate::formats::objects::{encode_manifest, internal, read_manifest, read_object};
 use crate::model::fact::Fact;
@@ -34,38 +35,44 @@ impl Manifests {
         Self { released: home.join("commands"), changed: Arc::default() }
     }
 
-    /// Returns the earlier result of a command that it would have again.
-    pub(crate) fn find(&self, store: &Store, command: Digest) -> Option<Manifest> {
-        self.all(store, command).find(|manifest| manifest.holds(store))
-    }
-
-    /// Returns a result that a command had with other values of variables that it did not read. `bare` is its key
-    /// without an environment.
-    pub(crate) fn find_with_other_variables(
+    /// Returns the earlier result of a command that it would have again, perhaps with other values of variables that
+    /// it did not read.
+    pub(crate) fn find(
         &self,
         store: &Store,
-        bare: Digest,
+        keys: Keys,
         environment: &Environment,
     ) -> Option<Manifest> {
-        let earlier = store.results(bare).into_iter().filter_map(|name| read_manifest(store, name));
-        let is_alike = |manifest: &Manifest| {
-            let (_, values) = manifest.environment()?;
-            let changed = VariableFingerprints::of(environment).since(&read_object(
-                store,
-                FINGERPRINTS,
-                values,
-            )?);
+        let now = VariableFingerprints::of(environment);
+        let is_alike = |manifest: &Manifest, has_whole_key: bool| {
+            // A result of the team, or of a release up to 0.4.0, had no variables of the session.
+            let earlier = match manifest.environment() {
+                Some((_, values)) => read_object(store, FINGERPRINTS, values)?,
+                None => VariableFingerprints::default(),
+            };
+            let mut changed = now.since(&earlier);
+            changed.names.retain(|name| !has_whole_key || is_of_session(name));
+            if changed.names.is_empty() {
+                return Some(true);
+            }
             let mut known = self.changed.lock();
             if known.names != changed.names {
                 *known = changed;
             }
             Some(known.are_unread_in(&manifest.all_observed(store)?))
         };
-        earlier.filter(|it| it.holds(store)).find(|it| is_alike(it) == Some(true))
+        let holds =
+            |it: &Manifest, is_whole| it.holds(store) && is_alike(it, is_whole) == Some(true);
+        self.all(store, keys.whole).find(|it| holds(it, true)).or_else(|| {
+            let names = store.results(keys.bare).into_iter();
+            let mut found =
+                names.filter_map(|it| read_manifest(store, it)).find(|it| holds(it, false))?;
+            self.add(store, keys.whole, &mut found).ok().map(|()| found)
+        })
     }
 
-    /// Notes the environment in a new result, if its reads of variables were seen. [`Self::add`] then also lists it
-    /// under the key `bare`.
+    /// Notes the environment in a new result. If its reads of variables were seen, [`Self::add`] also lists it under
+    /// the key `bare`.
     pub(crate) fn note_environment(
         store: &Store,
         manifest: &mut Manifest,
@@ -75,10 +82,8 @@ impl Manifests {
         let facts = &mut manifest.observed.facts;
         // Another member may have reported one.
         facts.retain(|fact| !matches!(fact, Fact::Environment(..)));
-        if are_reads_seen(facts) {
-            let values = codec::encode(FINGERPRINTS, &VariableFingerprints::of(environment));
-            facts.insert(Fact::Environment(bare, store.put_bytes(&values.map_err(internal)?)?));
-        }
+        let values = codec::encode(FINGERPRINTS, &VariableFingerprints::of(environment));
+        facts.insert(Fact::Environment(bare, store.put_bytes(&values.map_err(internal)?)?));
         Ok(())
     }
 
@@ -117,7 +122,9 @@ impl Manifests {
             }
         }
         let name = store.put_bytes(&bytes)?;
-        if let Some((bare, _)) = manifest.environment() {
+        if let Some((bare, _)) = manifest.environment()
+            && are_reads_seen(&manifest.observed.facts)
+        {
             store.add_result(bare, name)?;
         }
         Ok(store.add_result(command, name)?)

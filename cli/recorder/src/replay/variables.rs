@@ -1,13 +1,15 @@
-//! Decides whether a result holds although variables have changed.
+//! Decides whether a result holds although variables have changed, or have stayed behind.
 //!
 //! That needs a run in which [all reads were visible](crate::observe). The probe has reported those of Python. A
-//! repeatable tool, and Python itself, read only variables that their files contain.
+//! repeatable tool, and Python itself, read only variables that their files contain. A variable of the session
+//! counts only for a run that is seen to use it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::path::Path;
 
-use mesh_protocol::disclosure::{Environment, matches};
+use memchr::memmem::find;
+use mesh_protocol::disclosure::{Environment, is_of_session, matches};
 use mesh_protocol::name::Digest;
 use mesh_store::{Store, files};
 use serde::{Deserialize, Serialize};
@@ -19,7 +21,8 @@ use crate::model::fact::{Fact, Facts};
 use crate::model::listing::FILE;
 use crate::model::observation::Observation;
 use crate::model::observed::Observed;
-use crate::model::system::{is_installed, source_of};
+use crate::model::system::{is_installed, is_library, is_package, source_of};
+use crate::model::text::has_word;
 use crate::programs::content::SEARCHED_BYTES_MAX;
 use crate::programs::table::CONDA_RECORDS;
 
@@ -66,23 +69,35 @@ impl VariableFingerprints {
 /// The variables in which two environments differ.
 #[derive(Debug, Default)]
 pub struct ChangedVariables {
-    pub(super) names: BTreeSet<String>,
-    /// True for each searched content that may read one of them.
-    searched: BTreeMap<Digest, bool>,
+    pub(crate) names: BTreeSet<String>,
+    /// True for secrets that have stayed behind. Unlike changes, they are the normal case.
+    are_secrets: bool,
+    /// For each searched content: those of them that it names, and true if it may read others.
+    searched: BTreeMap<Digest, (Vec<String>, bool)>,
     /// For each part of the inputs of a test: its first program shows its reads, and none of them is read.
     parts: BTreeMap<Digest, (bool, bool)>,
 }
 
 /// Returns true if all reads of variables in a run were visible.
-pub(super) fn are_reads_seen(facts: &Facts) -> bool {
+pub(crate) fn are_reads_seen(facts: &Facts) -> bool {
     facts.contains(&Fact::VariablesSeen) && !reads_any(facts)
 }
 
 fn reads_any(facts: &Facts) -> bool {
-    facts.contains(&Fact::AnyVariable) || facts.contains(&Fact::Variable("*".to_owned()))
+    facts.contains(&Fact::AnyVariable) || lists_all(facts)
+}
+
+/// Returns true if a run was seen to go through all variables.
+pub(crate) fn lists_all(facts: &Facts) -> bool {
+    facts.contains(&Fact::Variable("*".to_owned()))
 }
 
 impl ChangedVariables {
+    /// Returns the difference between the environments of a command here and on another member.
+    pub(crate) fn of_secrets(names: BTreeSet<String>) -> Self {
+        Self { names, are_secrets: true, ..Self::default() }
+    }
+
     /// Returns true if a test has read none of them. The answer counts as long as its inputs hold.
     pub fn are_unread_by(&mut self, store: &Store, inputs: &Inputs) -> bool {
         let parts = inputs.parts().map(|part| {
@@ -97,69 +112,102 @@ impl ChangedVariables {
         parts[0].0 && parts.iter().all(|(_, are_unread)| *are_unread)
     }
 
-    /// Returns true if a run whose first program shows its reads has read none of them.
+    /// Returns true if a run has read none of them. For any but those of the session, its first program has to show
+    /// its reads.
     pub(super) fn are_unread_in(&mut self, observed: &Observed) -> bool {
-        let is_unread = |name: &String| {
+        let is_reported = |name: &String| {
             name.len() <= NAME_BYTES_MAX
                 && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'_')
                 && !OF_RUNTIMES.split(' ').any(|pattern| matches(pattern, name))
-                && !observed.facts.contains(&Fact::Variable(name.clone()))
         };
-        let code = UsedCode::of(&observed.facts);
-        !reads_any(&observed.facts)
-            && self.names.iter().all(is_unread)
-            && !observed
-                .seen
-                .iter()
-                .any(|(path, seen)| self.are_named_in(path.as_ref(), seen, &code))
-    }
-
-    fn are_named_in(&mut self, file: &Path, seen: &Observation, code: &UsedCode) -> bool {
-        let Observation::Entry { found, content: Some(content), .. } = seen else { return false };
-        let is_python = source_of(file).is_some() || file.extension().is_some_and(|it| it == "py");
-        if found.kind != FILE || is_python && is_installed(file) {
+        let others = || self.names.iter().filter(|name| !is_of_session(name));
+        let has_others = others().next().is_some();
+        if lists_all(&observed.facts)
+            || has_others && (reads_any(&observed.facts) || !others().all(is_reported))
+        {
             return false;
         }
-        // All tests import such a module. The probe sees its reads. Its source stands for its compiled form.
-        let source = source_of(file).unwrap_or_else(|| file.into());
-        if code.has(&source) {
-            let has = |bytes: &[u8], word: &[u8]| memchr::memmem::find(bytes, word).is_some();
-            let bytes = files::read(&source, SEARCHED_BYTES_MAX);
-            if bytes.is_ok_and(|it| {
-                !has(&it, b"ctypes") && Digest::of(&it) == *content || source != file
-            }) {
-                return false;
+        let (named, is_blind) = self.named_by(observed);
+        named.is_empty() && !(has_others && is_blind)
+    }
+
+    /// Returns those of them that a run has looked for or whose names are in its files, and true if one of its
+    /// libraries may read others.
+    pub(crate) fn named_by(&mut self, observed: &Observed) -> (BTreeSet<String>, bool) {
+        let is_read = |name: &&String| observed.facts.contains(&Fact::Variable((*name).clone()));
+        let mut named = BTreeSet::from_iter(self.names.iter().filter(is_read).cloned());
+        let (code, mut is_blind) = (UsedCode::of(&observed.facts), false);
+        for (path, seen) in &observed.seen {
+            let Observation::Entry { found, content: Some(content), .. } = seen else { continue };
+            if found.kind != FILE || is_followed(path.as_ref(), *content, &code) {
+                continue;
             }
-        }
-        if self.searched.len() >= SEARCHED_MAX {
-            self.searched.clear();
-        }
-        let search = || {
-            let is_code = is_machine_code(file);
-            if !is_code && found.length > SETTINGS_BYTES_MAX {
-                return false;
+            if self.searched.len() >= SEARCHED_MAX {
+                self.searched.clear();
             }
-            let bytes = files::read(file, SEARCHED_BYTES_MAX).ok();
-            // The content has to be the one that ran: an earlier one may come back.
-            let Some(bytes) = bytes.filter(|it| is_installed(file) || Digest::of(it) == *content)
-            else {
-                return true;
-            };
-            let has = |text: &str| memchr::memmem::find(&bytes, text.as_bytes()).is_some();
-            let has_prefix_of = |name: &str| {
-                let prefix =
-                    name.split_once('_').map(|it| it.0).filter(|it| is_code && it.len() > 2);
-                prefix.is_some_and(|it| has(&format!("{it}_\0")) || has(&format!("{it}_%")))
-            };
-            is_code && is_unknown_library(file) && (has("getenv\0") || has("environ\0"))
-                || is_python && has("ctypes") && has("getenv")
-                || self.names.iter().any(|name| has(name) || has_prefix_of(name))
+            if !self.searched.contains_key(content) {
+                self.searched.insert(*content, self.search(path.as_ref(), Some(*content)));
+            }
+            let (names, may_read_others) = &self.searched[content];
+            named.extend(names.iter().cloned());
+            is_blind |= may_read_others;
+        }
+        (named, is_blind)
+    }
+
+    /// Returns those of them that a file names, and true if it may read others. It has to have this content.
+    pub(crate) fn search(&self, file: &Path, content: Option<Digest>) -> (Vec<String>, bool) {
+        let is_of_others = is_installed(file);
+        if is_of_others && is_python(file) {
+            return (Vec::new(), false);
+        }
+        // Shells contain the names with which they keep their books, and `_` is in any file.
+        let is_searched = |name: &&String| !is_of_session(name) || !is_of_others && *name != "_";
+        let names = Vec::from_iter(self.names.iter().filter(is_searched));
+        let is_code = !names.is_empty() && is_machine_code(file);
+        let is_large = || file.metadata().is_ok_and(|it| it.len() > SETTINGS_BYTES_MAX);
+        // The description of a package may name any variable.
+        if names.is_empty() || !is_code && (is_large() || self.are_secrets && is_package(file)) {
+            return (Vec::new(), false);
+        }
+        let bytes = files::read(file, SEARCHED_BYTES_MAX).ok();
+        // The content has to be the one that ran: an earlier one may come back.
+        let has_run = |it: &Vec<u8>| is_of_others || content.is_none_or(|to| Digest::of(it) == to);
+        let Some(bytes) = bytes.filter(has_run) else {
+            return (names.into_iter().cloned().collect(), true);
         };
-        *self.searched.entry(*content).or_insert_with(search)
+        let has = |text: &str| find(&bytes, text.as_bytes()).is_some();
+        let is_named = |name: &&String| {
+            let prefix = name.split_once('_').map(|it| it.0).filter(|it| it.len() > 2);
+            // Rust and Go put their strings together without a border, but a word such as `TOKEN` is part of many.
+            if !is_code || is_of_session(name) || self.are_secrets && !name.contains('_') {
+                return has_word(&bytes, name);
+            }
+            has(name)
+                || prefix.is_some_and(|it| has(&format!("{it}_\0")) || has(&format!("{it}_%")))
+        };
+        let may_read_others =
+            is_code && is_unknown_library(file) && (has("getenv\0") || has("environ\0"))
+                || is_python(file) && has("ctypes") && has("getenv");
+        (names.into_iter().filter(is_named).cloned().collect(), may_read_others)
     }
 }
 
-fn is_machine_code(file: &Path) -> bool {
+/// Returns true for a module that all tests import. The probe sees its reads. Its source stands for its compiled form.
+fn is_followed(file: &Path, content: Digest, code: &UsedCode) -> bool {
+    let source = source_of(file).unwrap_or_else(|| file.into());
+    code.has(&source)
+        && files::read(&source, SEARCHED_BYTES_MAX).is_ok_and(|it| {
+            find(&it, b"ctypes").is_none() && Digest::of(&it) == content || source != file
+        })
+}
+
+fn is_python(file: &Path) -> bool {
+    source_of(file).is_some() || file.extension().is_some_and(|it| it == "py")
+}
+
+/// Returns true for a program or a library in the format ELF.
+pub(crate) fn is_machine_code(file: &Path) -> bool {
     let mut magic = [0; 4];
     let read = std::fs::File::open(file).and_then(|mut it| it.read_exact(&mut magic));
     read.is_ok() && magic == *b"\x7fELF"
@@ -168,10 +216,9 @@ fn is_machine_code(file: &Path) -> bool {
 /// Returns true for a library of the project or of a Python package, except for NumPy. Nothing says how it finds its variables.
 fn is_unknown_library(file: &Path) -> bool {
     let text = file.to_string_lossy();
-    let is_library = text.ends_with(".so") || text.contains(".so.");
     match text.split_once("-packages/") {
         Some((_, package)) => !package.starts_with("numpy/") && !package.starts_with("numpy.libs/"),
-        None => is_library && !is_installed(file) && !file.parent().is_some_and(is_of_conda),
+        None => is_library(file) && !is_installed(file) && !file.parent().is_some_and(is_of_conda),
     }
 }
 

@@ -81,10 +81,8 @@ impl Team {
         let mut inquiry = self.store.privacy().inquiry();
         let owners = command.owners(&mut inquiry);
         inquiry.check_result(&owners).map_err(Unshareable::of_error)?;
-        let outgoing = self.rule.outgoing(&command.environment, &command.words);
-        if outgoing.map_err(Unshareable::Withheld)? != command.environment {
-            return Err(Unshareable::SecretVariable);
-        }
+        let checked = self.rule.check_command(&command.environment, &command.words);
+        checked.map_err(Unshareable::Withheld)?;
         let variables = command.environment.iter();
         let variables =
             variables.filter(|(name, _)| !LOCATING_VARIABLES.iter().any(|it| name == it));

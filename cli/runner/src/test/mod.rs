@@ -150,7 +150,6 @@ pub async fn build_and_execute(
     let suites =
         kind::suites(&selection, options, builder, &places)?.into_iter().map(|mut suite| {
             places.rule.prepare(&mut suite.listing.environment);
-            suite.listing.note_named_variables(&places.rule);
             let withheld = WithheldVariables::of(&places.rule, &suite.listing.environment);
             let record = Record::of(store, &places.home, &suite.listing)?;
             let (shards, attempts) = Default::default();

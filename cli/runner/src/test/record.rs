@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use mesh_protocol::disclosure::{is_of_session, leads_to_service};
+use mesh_protocol::disclosure::is_of_session;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_recorder::{
     InputChecker, Inputs, RecordOptions, RecordedCommand, Role, RunDate, Unshared,
@@ -131,22 +131,12 @@ impl Record {
         failures.drop_collected(store);
         let (before, date) = (Some(Box::new(record.clone())), RunDate::now());
         record = Self { key: Some(name), earlier, failures, before, date, ..record };
-        let mut command = listing.clone();
         let mut session = listing.environment.clone();
         session.retain(|name, _| is_of_session(&name.to_string_lossy()));
         record.session = VariableFingerprints::of(&session);
-        // Unless its test is seen to read these, a verdict depends only on whether the services of a session are there.
-        command.environment.retain(|name, value| {
-            let name = name.to_string_lossy();
-            if !is_of_session(&name) || listing.named_variables.iter().any(|it| *it == name) {
-                return true;
-            }
-            value.clear();
-            leads_to_service(&name)
-        });
         let options = RecordOptions { role: Role::Test, ..RecordOptions::default() };
-        let keys = command.keys_of_many(store, options)?;
-        let now = VariableFingerprints::of(&command.without_dropped_variables(true).environment);
+        let keys = listing.keys_of_many(store, options)?;
+        let now = VariableFingerprints::of(&listing.lasting_variables());
         let before = record.variables.replace((keys.bare, now.clone()));
         if record.surroundings.replace(keys.whole) != Some(keys.whole) {
             let before = before.filter(|(bare, _)| *bare == keys.bare);

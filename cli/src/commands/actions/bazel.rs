@@ -44,6 +44,8 @@ pub(super) fn options(socket: &Path, (here, elsewhere): (usize, usize)) -> Vec<O
         // The inputs have to be where the actions run.
         "--remote_cache=".into(),
         "--noremote_upload_local_results".into(),
+        // That cache knows nothing about the files that an action has not declared.
+        "--disk_cache=".into(),
         // Bazel 7 would keep the outputs of a build without mesh, of which nobody knows what they were made from.
         "--remote_default_exec_properties=mesh=1".into(),
         // Bazel 7 would fail if the store has had to remove an output since an earlier build.
@@ -82,7 +84,7 @@ pub(crate) fn run(store: &Store, args: &BazelArgs) -> Result<u8, CliError> {
     let directory = mesh_store::files::private_temporary("mesh-bazel-").tempdir_in("/tmp");
     let directory = directory.map_err(CliError::io("/tmp"))?;
     let socket = directory.path().join("socket");
-    let server = Server::start(store, &args.actions, &args.words)?;
+    let server = Server::start(store, &args.actions, Some(&args.words))?;
     let (before, after) = args.words.split_at(at + 1);
     let words = [before, &options(&socket, server.slots), after].concat();
     let code = server.runtime.block_on(async {

@@ -29,7 +29,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const TOKEN_BYTES: usize = 16;
 
 pub(crate) fn run(store: &Store, args: &ExecutorArgs) -> Result<(), CliError> {
-    let server = Server::start(store, &args.actions, "executor")?;
+    let server = Server::start(store, &args.actions, None)?;
     let served = server.runtime.block_on(serve(&server, store, args.port));
     server.finish(store, served.as_ref().map_or_else(CliError::code, |()| exit::SUCCESS))?;
     served

@@ -3,7 +3,7 @@
 pub(crate) mod bazel;
 pub(crate) mod executor;
 
-use std::hash::Hash;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,9 +28,6 @@ use crate::views::{Account, closing};
 const MARKS: [&str; 6] =
     ["MODULE.bazel", "REPO.bazel", "WORKSPACE.bazel", "WORKSPACE", "pants.toml", ".buckconfig"];
 
-/// Variables that Pants gives every action. Their keys are no secrets.
-const OF_PANTS: &str = "PANTS_CACHE_KEY_*";
-
 /// Time in which the actions that were ended remove their files.
 const CLEANING: Duration = Duration::from_secs(5);
 
@@ -48,16 +45,20 @@ struct Server {
 }
 
 impl Server {
-    /// All its actions come from `line`.
-    fn start(store: &Store, args: &ActionArgs, line: impl Hash) -> Result<Self, CliError> {
+    /// All its actions come from the call of Bazel with these words, or else from clients that others start.
+    fn start(
+        store: &Store,
+        args: &ActionArgs,
+        line: Option<&[OsString]>,
+    ) -> Result<Self, CliError> {
         let here = std::env::current_dir().map_err(CliError::io("."))?;
         let is_root = |it: &&Path| MARKS.iter().any(|mark| it.join(mark).is_file());
         let workspace = here.ancestors().find(is_root).unwrap_or(&here).to_owned();
         let share = args.share.iter().map(|it| here.join(it)).collect();
-        let variables =
-            VariableArgs { env: [&args.env[..], &[OF_PANTS.into()]].concat(), env_only: false };
+        let variables = VariableArgs { env: args.env.clone(), env_only: false };
         let pool = PoolArgs { work: args.work.clone(), share, variables, ..PoolArgs::default() };
         let (mut options, account) = pool::options(&workspace, &pool, Unit::Commands, line)?;
+        Arc::make_mut(&mut options.rule).has_other_callers = line.is_none();
         if options.policy.reach != Reach::Here {
             // A client makes some files itself, so that nobody knows which inputs come from an inner project.
             let mut inquiry = store.privacy().inquiry();

@@ -23,6 +23,7 @@ use mesh_store::Store;
 use serde::{Deserialize, Serialize};
 
 use crate::args::{Command, ResultArgs};
+use crate::commands::job_home::TICKET_VARIABLE;
 use crate::commands::output_writer::{changed_meanwhile, has_changed};
 use crate::commands::{counted, print_bytes, test, xargs};
 use crate::config::home;
@@ -91,8 +92,9 @@ pub(super) fn begin(store: &Store, words: &[OsString]) -> Result<ControlFlow<u8,
         Ok(exit::SUCCESS) => Vec::new(),
         _ => FAILED_HERE.to_vec(),
     };
-    let RecordedCommand { words, directory, environment, .. } =
-        RecordedCommand::new(words.to_vec(), directory).without_dropped_variables(is_test);
+    // With the ticket, `mesh result` would start a visit.
+    let environment = std::env::vars_os().filter(|it| it.0 != TICKET_VARIABLE).collect();
+    let words = words.to_vec();
     let outputs = commands.iter().map(|it| it.output.clone()).collect();
     let mut variables = JobVariables { own: environment, ..JobVariables::default() };
     let environments = commands.iter().map(|it| &it.environment);

@@ -54,7 +54,9 @@ fn run_suites(
     let withheld = super::pool::withheld_note(&places.rule);
     let (mut environment, mut ran_elsewhere) = (std::env::vars_os().collect(), false);
     places.rule.prepare(&mut environment);
-    let secrets = super::pool::listed(places.rule.remove_secrets(&mut environment, &[]));
+    let mut secrets = places.rule.secret_names(&environment);
+    secrets.retain(|name| !mesh_protocol::disclosure::is_of_session(name));
+    let secrets = super::pool::listed(secrets);
     let builder = builder(args, places.policy.reach == Reach::Here);
     let ended = runtime::start()?.block_on(test::build_and_execute(
         store,

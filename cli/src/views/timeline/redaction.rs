@@ -1,6 +1,6 @@
-//! Removes likely secrets from commands before they are logged or shown.
+//! Removes secrets from commands before they are logged or shown.
 
-use mesh_protocol::disclosure::is_secret;
+use mesh_protocol::disclosure::{declares_credential, is_harmless};
 
 use crate::commands::one_line;
 
@@ -10,7 +10,7 @@ const VALUE_BYTES_MIN: usize = 8;
 /// Maximum length of a text.
 const TEXT_CHARS: usize = 200;
 
-/// The likely secrets of an environment: names and values.
+/// The secrets of an environment: names and values.
 pub(crate) struct Redaction(Vec<(String, String)>);
 
 impl Redaction {
@@ -23,18 +23,18 @@ impl Redaction {
     }
 
     pub(super) fn of(variables: impl Iterator<Item = (String, String)>) -> Self {
-        Self(
-            variables
-                .filter(|(name, value)| value.len() >= VALUE_BYTES_MIN && is_secret(name, value))
-                .collect(),
-        )
+        let is_secret = |(name, value): &(String, String)| {
+            let is_path = || std::env::split_paths(value).all(|it| it.exists());
+            value.len() >= VALUE_BYTES_MIN && !is_harmless(name, value) && !is_path()
+        };
+        Self(variables.filter(is_secret).collect())
     }
 
     /// Returns a text as one short line, without these values and those of words such as `TOKEN=…`.
     pub(crate) fn apply(&self, text: &str) -> String {
         let mut line = String::new();
         for word in one_line(text).split(' ').take(TEXT_CHARS) {
-            match word.split_once('=').filter(|(name, value)| is_secret(name, value)) {
+            match word.split_once('=').filter(|(name, value)| declares_credential(name, value)) {
                 Some((name, _)) => line.extend([name, "=… "]),
                 None => line.extend([word, " "]),
             }

@@ -261,7 +261,6 @@ impl Answerer<'_> {
             environment,
             listed: Vec::new(),
             input: None,
-            named_variables: Vec::new(),
             repeatable: Vec::new(),
             compares_times: false,
         }
