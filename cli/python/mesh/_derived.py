@@ -26,7 +26,9 @@ TEXT_BYTES_MIN = 8
 def _words(node: ast.AST) -> set[str]:
     """Returns the identifiers that an expression reads, and its texts with a `$` before each."""
     names = {getattr(it, "id", None) or getattr(it, "attr", "") for it in ast.walk(node)}
-    return names | {f"${it.value}" for it in ast.walk(node) if isinstance(it, ast.Constant) and isinstance(it.value, str)}
+    return names | {
+        f"${it.value}" for it in ast.walk(node) if isinstance(it, ast.Constant) and isinstance(it.value, str)
+    }
 
 
 def _flows(tree: ast.AST) -> Iterator[tuple[str, set[str]]]:
@@ -47,7 +49,9 @@ def _flows(tree: ast.AST) -> Iterator[tuple[str, set[str]]]:
 
 
 @functools.lru_cache(maxsize=4)
-def _identifiers(secrets: frozenset[str], files: tuple[str, ...], cells: tuple[str, ...]) -> tuple[dict[str, str], bytes]:
+def _identifiers(
+    secrets: frozenset[str], files: tuple[str, ...], cells: tuple[str, ...]
+) -> tuple[dict[str, str], bytes]:
     """Returns the identifiers whose values come from secrets, each with its variable, and the text of the program."""
     sources = [*(Path(it).read_bytes() for it in files if os.path.isfile(it)), *(it.encode() for it in cells)]
     text, flows = b"\n".join(sources), []
@@ -55,7 +59,9 @@ def _identifiers(secrets: frozenset[str], files: tuple[str, ...], cells: tuple[s
     for source in sources if found else ():
         with contextlib.suppress(SyntaxError, ValueError):
             flows += list(_flows(ast.parse(source)))
-    while new := {name: found[min(words & found.keys())] for name, words in flows if name not in found and words & found.keys()}:
+    while new := {
+        name: found[min(words & found.keys())] for name, words in flows if name not in found and words & found.keys()
+    }:
         found.update(new)
     return {name: variable for name, variable in found.items() if not name.startswith("$")}, text
 
@@ -82,7 +88,9 @@ def _scopes(function: Any) -> Iterator[dict[str, Any]]:
 def texts(secrets: frozenset[str], function: Any) -> list[tuple[bytes, str]]:
     """Returns the texts that the program has made from these variables, each with the name of its variable."""
     # A lazy module would run at an ordinary look.
-    loaded = (object.__getattribute__(it, "__dict__") for it in list(sys.modules.values()) if isinstance(it, ModuleType))
+    loaded = (
+        object.__getattribute__(it, "__dict__") for it in list(sys.modules.values()) if isinstance(it, ModuleType)
+    )
     modules = list(filter(_is_own, loaded)) if secrets else []
     files = tuple(sorted(str(it.get("__file__")) for it in modules))
     # IPython keeps the cells there.

@@ -115,7 +115,12 @@ def test_no_encoded_secret_reaches_another_member(pair, tmp_path):
     secret = b"5f3a9c0e71d2b864"
     variables = {**os.environ, "ODD": secret.decode(), "MESH_REMOTE_ONLY": "1"}
     done = subprocess.run(
-        [sys.executable, "main.py"], cwd=tmp_path / "project", env=variables, capture_output=True, text=True, check=False
+        [sys.executable, "main.py"],
+        cwd=tmp_path / "project",
+        env=variables,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     assert done.stdout.split() == ["21", "33", "33"] and 'allow = ["ODD"]' in done.stderr, done.stderr
     assert has(pair[1], "TRAVELS")

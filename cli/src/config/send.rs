@@ -84,7 +84,9 @@ impl SendSettings {
         args: &VariableArgs,
         is_local: bool,
     ) -> Result<Rule, CliError> {
-        Ok(Rule { team: self.project.team_rule(is_local), ..self.rule(args)? })
+        let rule = Rule { team: self.project.team_rule(is_local), ..self.rule(args)? };
+        mesh_store::privacy::set_rule(rule.clone());
+        Ok(rule)
     }
 
     /// Returns the rule for the commands of this process.
@@ -118,6 +120,7 @@ impl SendSettings {
                 }
             }
         }
+        mesh_store::privacy::set_rule(rule.clone());
         Ok(rule)
     }
 }

@@ -47,7 +47,9 @@ use self::marks::Marks;
 pub use self::origin::python_source_of;
 pub use self::owners::Owners;
 pub use self::place::{has_credentials, has_secret_name, is_tool_state};
-pub use self::process::{SettingsReader, absorb, name, obey, read_settings_with, release};
+pub use self::process::{
+    SettingsReader, absorb, name, obey, read_settings_with, release, rule, set_rule,
+};
 use self::projects::Projects;
 pub use self::projects::{PROJECT_FILE, VERSION_CONTROL, other_project, settings_in, sources_of};
 pub use self::secrecy::{Naming, PrivateSources};

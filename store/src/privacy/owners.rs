@@ -28,6 +28,12 @@ impl Owners {
         Self::project(UNKNOWN.as_ref(), true)
     }
 
+    /// Returns the owners of what was made from a secret variable. Its source is `$NAME`, which no absolute path is.
+    pub fn of_variable(name: &str) -> Self {
+        let secrecy = Secrecy { is_secret: true, ..Secrecy::default() };
+        Self(BTreeMap::new(), [(format!("${name}").into(), secrecy)].into())
+    }
+
     pub(super) fn project(root: &Path, was_restricted: bool) -> Self {
         Self([(root.to_owned(), was_restricted)].into(), BTreeMap::new())
     }

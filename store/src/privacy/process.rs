@@ -1,9 +1,9 @@
 //! Facts about this process, which runs one command of one user.
 
 use std::path::{Path, PathBuf};
-use std::sync::{LazyLock, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 
-use mesh_protocol::disclosure::{Audience, Restriction};
+use mesh_protocol::disclosure::{Audience, Restriction, Rule};
 use mesh_protocol::name::Digest;
 use parking_lot::Mutex;
 
@@ -18,6 +18,7 @@ pub(super) static ABSORBED: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 pub(super) static NAMED: Mutex<Named> = Mutex::new(Named::new());
 /// Root of the project, and the paths of its setting `send.public`.
 pub(super) static PUBLIC: OnceLock<(PathBuf, Vec<PathBuf>)> = OnceLock::new();
+static RULE: Mutex<Option<Arc<Rule>>> = Mutex::new(None);
 
 /// Sets the reader of settings. A program without one knows no restrictions.
 pub fn read_settings_with(reader: SettingsReader) {
@@ -37,6 +38,16 @@ pub fn obey(restriction: Restriction, audience: Audience) {
 /// Declares the paths without links that the settings of the project in `root` release. Only the first call counts.
 pub fn release(root: PathBuf, public: Vec<PathBuf>) {
     PUBLIC.get_or_init(|| (root, public));
+}
+
+/// Declares the rule for the variables of this process. The last call counts.
+pub fn set_rule(rule: Rule) {
+    *RULE.lock() = Some(Arc::new(rule));
+}
+
+/// Returns that rule.
+pub fn rule() -> Option<Arc<Rule>> {
+    RULE.lock().clone()
 }
 
 /// Records that the user has named a path for all work of this process.

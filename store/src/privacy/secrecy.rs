@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use mesh_protocol::disclosure::Withheld;
+
 use super::place::{Place, has_secret_name};
 use super::process;
 
@@ -66,6 +68,9 @@ impl Secrecy {
 
     /// Returns true if the setting `send.public` releases a path with these reasons.
     pub(super) fn is_released(self, path: &Path) -> bool {
+        if let Some(name) = variable_of(path) {
+            return process::rule().is_some_and(|it| it.is_named(name.as_ref()));
+        }
         let entries = process::PUBLIC.get().into_iter().flat_map(|it| &it.1);
         entries.filter(|entry| path.starts_with(entry)).any(|entry| {
             // An entry for a whole checkout only answers a umask.
@@ -74,6 +79,11 @@ impl Secrecy {
                 && (!self.is_secret || has_secret_name(entry) || entry == path && !path.is_dir())
         })
     }
+}
+
+/// Returns the name of a source that is a variable.
+fn variable_of(source: &Path) -> Option<&str> {
+    source.to_str()?.strip_prefix('$')
 }
 
 /// How the user has named a path.
@@ -147,6 +157,13 @@ impl PrivateSources {
 
 impl fmt::Display for PrivateSources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let variables = Vec::from_iter(self.0.keys().filter_map(|it| variable_of(it)));
+        if !variables.is_empty() {
+            let mut files = self.clone();
+            files.0.retain(|path, _| variable_of(path).is_none());
+            let reason = Withheld::Secret(variables.into_iter().map(str::to_owned).collect());
+            return write!(f, "{reason}{}{files}", if files.0.is_empty() { "" } else { "; " });
+        }
         let Some((path, secrecy)) = self.0.first_key_value() else { return Ok(()) };
         let root = process::PUBLIC.get().map_or(Path::new("/"), |it| &it.0);
         let cause = match secrecy {

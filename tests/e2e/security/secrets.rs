@@ -170,6 +170,27 @@ fn no_marked_value_is_in_a_copy_or_an_archive() {
 }
 
 #[test]
+fn what_a_build_makes_from_a_secret_stays_here_in_any_encoding() {
+    let team = Team::new();
+    let files = r#"git init -q; echo 'char name[] = "the-project-1";' > open.c; git add open.c
+        printf '#!/bin/sh\necho "$ODD" | tr a-z A-Z' > encode; chmod +x encode
+        printf 'all: open.o 1.o 2.o 3.o\n%%.c: %%.txt; sed "s/.*/char t[] = \\"&\\";/" $< > $@
+1.txt:; echo 1$(ODD) | tr a-z A-Z > $@\n2.txt:; echo 2$$ODD | tr a-z A-Z > $@\n3.txt:; ./encode > $@\n' > Makefile"#;
+    team.shell(files).ok();
+    let build = |options: &str| {
+        format!(
+            "rm -f *.o; APP=the-project-1 ODD=canary-odd mesh build --slots 0 {options} -- make -s"
+        )
+    };
+    team.says(&build(""), "--env ODD").ok();
+    crate::cache::wait_until_copied(team.members.home(0));
+    assert_ne!(team.stored("char name"), "");
+    assert_eq!(team.stored("CANARY-ODD"), "");
+    team.shell(&build("--no-cache --env ODD")).ok();
+    assert_ne!(team.stored("CANARY-ODD"), "", "the option releases it");
+}
+
+#[test]
 fn no_marked_value_of_python_reaches_another_member() {
     let mut team = Team::new();
     team.shell("printf '[send]\\nenv = []\\n' > .mesh.toml").ok();

@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 
 use mesh_protocol::disclosure::{Withheld, assignments};
 use mesh_store::files;
+use mesh_store::privacy::{is_tool_state, is_tracked};
 
 use super::{Context, Draft};
 use crate::link::crates::Words;
@@ -61,10 +62,18 @@ pub(super) fn check(context: &Context<'_>, draft: &Draft) -> PlanResult<()> {
         if View::is_placeholder(&known.file) || INSTALLED.iter().any(|it| path.starts_with(it)) {
             continue;
         }
-        if let Some(&index) = words.occurring(context, path, &known.file)?.first() {
+        if let Some(&index) = words.occurring(context, path, &known.file)?.first()
+            && !is_shared(Path::new(&path.to_string()))
+        {
             let (place, name) = (path.to_string(), names[index].to_owned());
             return Err(LocalReason::Withheld(Withheld::Copied { place, name }).into());
         }
     }
     Ok(())
+}
+
+/// Returns true for a file that the team has anyway. A text in it is no secret, although a variable has it too.
+fn is_shared(file: &Path) -> bool {
+    let root = file.ancestors().find(|it| it.join(".git").exists());
+    is_tool_state(file) || root.is_some_and(|root| is_tracked(root, file))
 }

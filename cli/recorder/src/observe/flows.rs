@@ -13,6 +13,7 @@ use mesh_store::privacy::{Inquiry, Owners, PROJECT_FILE, Privacy, is_of_system, 
 use mesh_watch::process::ancestors::{ancestors, process_of, program_of};
 use mesh_watch::{Change, Pid, SystemCall};
 
+use super::secrets::SecretUsers;
 use crate::os::paths::absolute;
 
 /// Programs, and the endings of the paths in which they keep only their own bookkeeping or login. Neither decides what they write.
@@ -38,6 +39,7 @@ pub struct Flows {
     written: BTreeMap<Pid, BTreeSet<PathBuf>>,
     /// Files that got a mark.
     marked: BTreeSet<PathBuf>,
+    secrets: SecretUsers,
 }
 
 impl Flows {
@@ -46,13 +48,22 @@ impl Flows {
         let common = inquiry.restricted(common);
         privacy.note_use(&common);
         let (readers, written, marked) = Default::default();
-        Self { privacy: privacy.clone(), inquiry, common, readers, written, marked }
+        Self {
+            privacy: privacy.clone(),
+            inquiry,
+            common,
+            readers,
+            written,
+            marked,
+            secrets: SecretUsers::new(),
+        }
     }
 
     /// Records a call that a thread is about to make.
     pub fn call(&mut self, pid: Pid, call: &SystemCall) {
         match call {
             SystemCall::Open { path, flags } => {
+                self.secrets.open(pid).into_iter().for_each(|it| self.receive(pid, &it));
                 let has = |flag: i32| flags & flag as u64 != 0;
                 if has(libc::O_PATH | libc::O_DIRECTORY) {
                     return;
@@ -67,6 +78,7 @@ impl Flows {
                 }
             }
             SystemCall::Execute { path, .. } => {
+                self.secrets.execute(pid);
                 // Arguments and variables may have the data. The program of mesh itself is no input of its work.
                 let owners = self.of_process(pid);
                 self.read(pid, path);
