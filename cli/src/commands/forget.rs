@@ -100,7 +100,8 @@ fn forget_file(store: &Store, file: &Path, meant: &str) -> Result<bool, CliError
         }
     }
     let real = Path::new(meant).canonicalize();
-    let tests = real.map_or(Ok(0), |path| test::forget(store, &path))?;
+    let (tests, marks) = real.map_or(Ok((0, Vec::new())), |path| test::forget(store, &path))?;
+    withdraw(store, &marks)?;
     if tests > 0 {
         let tests = counted(tests, "test");
         stderr::write_line(format_args!("mesh: forgot the verdicts of {tests} that read {meant}"));

@@ -136,7 +136,7 @@ pub enum EngineError {
     #[error("the jobs of this node ran out of the {0} bytes of memory that they share")]
     NodeOutOfMemory(u64),
     /// The job has exceeded the limit of this machine with this description. Whatever it has made does not count.
-    #[error("it needs more than {0}")]
+    #[error("the step needs more than {0}")]
     Limit(String),
     /// The job failed after it had been stopped, which may have been the cause.
     #[error("it failed after it had been frozen for the owner of the machine")]

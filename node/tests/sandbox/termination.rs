@@ -289,7 +289,7 @@ fn fork_bomb() {
     // The job ignores the failure of its subshell.
     let script = "(i=0; while [ $i -lt 60 ]; do sleep 1000 & i=$((i+1)); done); true";
     let error = world.try_run(world.script(script, &["sleep"])).unwrap_err();
-    assert_eq!(error.to_string(), "it needs more than 50 processes");
+    assert_eq!(error.to_string(), "the step needs more than 50 processes");
     assert_eq!(world.stdout_of(world.script("echo next", &[])), "next\n");
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use mesh_tests::{Finished, MeshHome, TestMesh, finished, skip, target};
+use mesh_tests::{Finished, MeshHome, TestMesh, finished, skip, target, wait_until};
 use serde_json::Value;
 
 const SETTINGS: &str = "[team]\nproject = \"p\"\nenv = [\"WANTED\", \"SET=1\"]\n";
@@ -273,6 +273,28 @@ fn a_member_replaces_only_files_that_the_command_names() {
     alice.run(". ./make-it");
     let (is_reused, done) = robert.run(". ./make-it");
     assert!(!is_reused && done.stderr.contains("other members may not change"), "{done:?}");
+}
+
+#[test]
+fn a_forgotten_or_refuted_pass_goes_from_all_members() {
+    let members = TestMesh::on_loopback(2);
+    let files = [("list", "sleep 0.05 < a\ncat b\n"), ("a", "1"), ("b", "2")];
+    let [alice, robert] = pair(&members, &files);
+    let first_run = |user: &Checkout<'_>| {
+        let mut ran = Vec::new();
+        wait_until("the withdrawal", || {
+            ran = user.ran("lines list");
+            !ran.is_empty()
+        });
+        ran
+    };
+    assert_eq!([&alice, &robert].map(|it| it.ran("lines list").len()), [2, 0]);
+    robert.mesh("forget b").ok();
+    assert_eq!(first_run(&alice), ["cat b passed"]);
+    assert_eq!(alice.ran("lines list"), [""; 0]);
+    robert.write("list", "sleep 0.05 < a\n");
+    assert_eq!(robert.ran("--no-cache --timeout 0.001 lines list"), ["sleep 0.05 < a failed"]);
+    assert_eq!(first_run(&alice), ["sleep 0.05 < a passed"]);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use mesh_protocol::limits;
+use mesh_protocol::wire::copies::RunMark;
 use mesh_recorder::{ChangedInput, InputChecker, Inputs, RunDate, Use};
 use mesh_store::{BuildError, Store};
 
@@ -111,8 +112,8 @@ fn identity(test: &Test) -> (&String, &Option<String>) {
 
 /// Drops the verdicts of the tests that have read a file at or below a path without links, and returns their number.
 /// They run again, whatever other members know.
-pub fn forget(store: &Store, path: &Path) -> Result<usize, BuildError> {
-    let mut total = 0;
+pub fn forget(store: &Store, path: &Path) -> Result<(usize, Vec<RunMark>), BuildError> {
+    let (mut total, mut marks) = (0, Vec::new());
     for mut record in Record::all(store) {
         let mut known = BTreeMap::new();
         let mut reads_it = |inputs: &Inputs| {
@@ -127,6 +128,7 @@ pub fn forget(store: &Store, path: &Path) -> Result<usize, BuildError> {
         let named = runs.filter(|(_, run)| run.inputs.as_ref().is_ok_and(&mut reads_it));
         let named = BTreeSet::from_iter(named.map(|(name, _)| name.clone()));
         total += named.len();
+        marks.extend(record.marks_of(named.iter()));
         if record.failures.forget(reads_it) || !named.is_empty() {
             for name in &named {
                 record.runs.entry(name.clone()).and_modify(|it| it.inputs = Err(Rerun::Forgotten));
@@ -135,5 +137,5 @@ pub fn forget(store: &Store, path: &Path) -> Result<usize, BuildError> {
             record.save(store)?;
         }
     }
-    Ok(total)
+    Ok((total, marks))
 }

@@ -29,6 +29,7 @@ mod starting;
 mod submitted;
 mod team;
 mod traces;
+mod withdrawals;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ffi::OsString;

@@ -64,6 +64,9 @@ pub(super) struct Record {
     /// The date of this call.
     #[serde(skip)]
     pub(super) date: RunDate,
+    /// Key under which the team shares the verdicts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) shared_key: Option<Digest>,
     /// Tests whose last runs this member may publish.
     pub(super) shared: BTreeSet<String>,
     /// [Earlier states](super::history), the latest first.

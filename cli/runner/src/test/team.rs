@@ -3,7 +3,7 @@
 use mesh_events::Event;
 use mesh_recorder::team::{OwnVerdict, Team};
 use mesh_recorder::{InputChecker, Outlines, RecordedCommand};
-use mesh_store::{BuildError, Store};
+use mesh_store::{BuildError, Store, Withdrawals};
 
 use super::kind::{Test, Verdict};
 use super::record::{LastRun, Record};
@@ -16,13 +16,22 @@ const SUITES_AT_ONCE: usize = 16;
 impl Run<'_> {
     /// Finds verdicts that hold for the selected tests, first in earlier states and then in the team.
     pub(super) fn recall_verdicts(&mut self, selected: &[Vec<usize>], checker: &mut InputChecker) {
+        let mut withdrawals = Withdrawals::default();
+        if let Some(team) = self.pool.recorder.team() {
+            // A node with an unreadable memo has no withdrawals either.
+            withdrawals = self.store.withdrawals().unwrap_or_default();
+            for SuiteRun { record, suite, .. } in &mut self.suites {
+                record.shared_key = team.suite_key(&suite.listing).ok().map(|it| it.digest());
+                record.follow_withdrawals(&withdrawals);
+            }
+        }
         let mut suites = Vec::from_iter(self.suites.iter_mut().map(SuiteRun::shared).zip(selected));
         suites
             .iter_mut()
             .for_each(|(suite, positions)| suite.record.recall_verdicts(positions, checker));
         if let Some(team) = self.pool.recorder.team() {
             for_each(&mut suites, |(suite, positions)| {
-                suite.fetch(team, self.store, &self.outlines, positions)
+                suite.fetch((team, &withdrawals), self.store, &self.outlines, positions)
             });
         }
     }
@@ -35,6 +44,15 @@ impl Run<'_> {
             let key = team.map(|team| {
                 team.suite_key(&run.suite.listing).map_err(|reason| reason.to_string())
             });
+            let record = &mut run.record;
+            record.shared_key = key.clone().and_then(Result::ok).map(|it| it.digest());
+            let has_failed = |name: &&String| {
+                record.runs.get(*name).is_some_and(|it| it.verdict == Verdict::Failed)
+            };
+            let refuted = record.marks_of(record.ran.iter().filter(has_failed));
+            if let Some(team) = team.filter(|_| self.options.no_memo && !refuted.is_empty()) {
+                team.withdraw(&refuted)?;
+            }
             run.record.close(self.store, key.as_ref().is_some_and(Result::is_ok))?;
             match key.filter(|_| !run.record.ran.is_empty()) {
                 Some(Ok(_)) => new.push(run.shared()),
@@ -83,7 +101,13 @@ fn source_of(test: &Test) -> &str {
 impl SharedSuite<'_> {
     /// Adopts the verdicts of other members for the tests at these positions that would run, and notes why others
     /// do not apply.
-    fn fetch(&mut self, team: &Team, store: &Store, outlines: &Outlines, positions: &[usize]) {
+    fn fetch(
+        &mut self,
+        (team, withdrawals): (&Team, &Withdrawals),
+        store: &Store,
+        outlines: &Outlines,
+        positions: &[usize],
+    ) {
         let record = &mut *self.record;
         let mut checker = InputChecker::with_outlines(store.clone(), outlines.clone());
         // A failure or an uncacheable run on this machine counts more than a pass on another one.
@@ -102,6 +126,7 @@ impl SharedSuite<'_> {
         let mut verdicts = verdicts.with_outlines(outlines.clone());
         for test in open.into_iter().map(|at| &record.tests[*at]) {
             match verdicts.find(&test.name, source_of(test)) {
+                Some(Ok(found)) if record.is_withdrawn(withdrawals, &test.name, found.date) => {}
                 Some(Ok(found)) => {
                     let run = LastRun {
                         verdict: if found.is_skipped { Verdict::Skipped } else { Verdict::Passed },
