@@ -320,7 +320,12 @@ class Engine:
         keys = [call.item.key for call in calls]
         of_job, known = notes().take_results(of_jobs(function), keys), notes().results(function.key, keys)
         if os.environ.get("MESH_RECACHE"):
-            _program.forget([known.pop(key)[0] for key in keys if key in known])
+            replaced = [call for call in calls if call.memo and call.item.key in known]
+            _program.forget([known[call.item.key][0] for call in replaced])
+            known = {}
+            # A process of mesh that runs already still knows the same thunk.
+            for call in replaced:
+                call.is_unique = True
         are_of_job = [of_job.pop(key, None) for key in keys]
         places = [it or (known.get(key) if call.memo else None) for call, key, it in zip(calls, keys, are_of_job)]
         contents = _program.read([place[0] for place in places if place])

@@ -42,7 +42,7 @@ pub(crate) fn follower(store: Store, home: PathBuf) -> impl Fn(&Event) + Send + 
 impl Reruns {
     fn on_start(&self, thunk: ThunkName) -> Result<(), StoreError> {
         if self.store.is_forgotten(thunk)? {
-            self.running.lock().insert(thunk, self.store.revoked_result(thunk)?);
+            self.running.lock().insert(thunk, self.store.copies().revoked_result(thunk)?);
         }
         Ok(())
     }

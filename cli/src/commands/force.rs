@@ -141,7 +141,7 @@ impl ForceContext {
         if let Some(revoked) = &self.revoked {
             let mut revoked = revoked.lock();
             if revoked.insert(output.thunk)
-                && let Err(error) = self.store.set_aside(output.thunk)
+                && let Err(error) = self.store.copies().set_aside(output.thunk)
             {
                 self.console.note(format_args!("cannot revoke the earlier result: {error}"));
             }

@@ -75,7 +75,7 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
     drop(planning);
     events.emit(&Event::Planned(thunk, planned.description.clone()));
     if args.no_memo {
-        store.set_aside(thunk)?;
+        store.copies().set_aside(thunk)?;
     }
     let runtime = runtime::start()?;
     let reliance = super::reliance::Reliance::begin(settings.send.audience());

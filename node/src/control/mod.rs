@@ -317,7 +317,7 @@ pub fn withdraw(
         Ok(Some(Reply::Failed(reason))) => reason,
         _ => "they learn of it when a node runs here".to_owned(),
     };
-    store.withdraw(marks).map(|()| Some(reason))
+    store.copies().withdraw(marks).map(|()| Some(reason))
 }
 
 /// Returns the use of the cache by the team; `None` unless a node runs that knows the question.

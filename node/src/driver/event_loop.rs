@@ -430,7 +430,7 @@ impl DriverLoop {
         });
         if is_new
             && self.is_forgotten(name)
-            && let Err(error) = in_place(|| self.store.set_aside(variant))
+            && let Err(error) = in_place(|| self.store.copies().set_aside(variant))
         {
             tracing::warn!(%variant, %error, "cannot revoke the result of a step");
         }

@@ -76,7 +76,7 @@ impl Builder {
 
 /// The attestations and the withdrawals of a store. Copies are no results of its memo until a build accepts them.
 #[derive(Clone, Copy, Debug)]
-pub struct Copies<'a>(&'a Store);
+pub struct Copies<'a>(pub(super) &'a Store);
 
 impl Store {
     /// Returns the part of the store that concerns other members.
@@ -241,7 +241,7 @@ impl Copies<'_> {
     }
 
     /// Returns all withdrawals with their times.
-    pub fn withdrawals(self) -> Result<Vec<(RunMark, u64)>, StoreError> {
+    pub(super) fn listed_withdrawals(self) -> Result<Vec<(RunMark, u64)>, StoreError> {
         let mut all = Vec::new();
         self.0.inner().memo.for_each(Table::Withdrawals, &mut |entry| {
             let found = entry.key.first_chunk().zip(entry.head.first_chunk());

@@ -162,7 +162,9 @@ impl Manifests {
 
     /// Removes the results of a command and of its thunks, and returns the number of its own.
     pub(crate) fn forget(&self, store: &Store, command: Digest) -> Result<usize, BuildError> {
-        Self::thunks(store, command).into_iter().try_for_each(|thunk| store.set_aside(thunk))?;
+        Self::thunks(store, command)
+            .into_iter()
+            .try_for_each(|thunk| store.copies().set_aside(thunk))?;
         let all = Vec::from_iter(self.all(store, command));
         let bare = all.iter().find_map(Manifest::environment).map(|(bare, _)| bare);
         for key in bare.into_iter().chain([command]) {

@@ -31,6 +31,6 @@ pub trait Exchange: Debug + Send + Sync {
 
     /// Withdraws what has these marks, here and from the other members.
     fn withdraw(&self, store: &Store, marks: &[RunMark]) -> Result<(), StoreError> {
-        store.withdraw(marks)
+        store.copies().withdraw(marks)
     }
 }

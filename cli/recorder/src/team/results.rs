@@ -117,7 +117,7 @@ impl Team {
 
     /// Returns the time at which the results under a name were last withdrawn, in seconds since 1970.
     pub(super) fn withdrawn_at(&self, name: ThunkName) -> Result<Option<u64>, BuildError> {
-        Ok(self.store.withdrawn_at(RunMark::named(name.digest()))?)
+        Ok(self.store.copies().withdrawn_at(RunMark::named(name.digest()))?)
     }
 
     /// Returns the results that the memo has under a name, unless they were withdrawn.

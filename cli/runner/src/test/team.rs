@@ -19,7 +19,7 @@ impl Run<'_> {
         let mut withdrawals = Withdrawals::default();
         if let Some(team) = self.pool.recorder.team() {
             // A node with an unreadable memo has no withdrawals either.
-            withdrawals = self.store.withdrawals().unwrap_or_default();
+            withdrawals = self.store.copies().withdrawals().unwrap_or_default();
             for SuiteRun { record, suite, .. } in &mut self.suites {
                 record.shared_key = team.suite_key(&suite.listing).ok().map(|it| it.digest());
                 record.follow_withdrawals(&withdrawals);

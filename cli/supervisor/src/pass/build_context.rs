@@ -269,7 +269,7 @@ impl BuildContext {
     pub(crate) fn revoke_earlier_result(&self, thunk: ThunkName) -> Result<(), BuildError> {
         let Some(revoked) = &self.revoked else { return Ok(()) };
         if self.is_service || revoked.lock().insert(thunk) {
-            self.store.set_aside(thunk)?;
+            self.store.copies().set_aside(thunk)?;
         }
         Ok(())
     }

@@ -180,7 +180,7 @@ impl Copies {
         if runs.is_empty() {
             return Ok(());
         }
-        store.add_withdrawals(runs)?;
+        store.copies().add_withdrawals(runs)?;
         self.on_withdrawals(store)
     }
 
@@ -188,7 +188,7 @@ impl Copies {
     fn on_withdrawals(&self, store: &Store) -> Result<(), StoreError> {
         // Under the lock, so that an older state cannot replace a newer one.
         let mut known = self.withdrawals.lock();
-        *known = store.withdrawals()?;
+        *known = store.copies().withdrawals()?;
         drop(known);
         self.tell(|news| news.has_withdrawals = true);
         Ok(())
@@ -332,7 +332,7 @@ impl Records {
         if !swarm.is_ephemeral() {
             store.copies().begin_membership()?;
         }
-        let withdrawals = Mutex::new(store.withdrawals()?);
+        let withdrawals = Mutex::new(store.copies().withdrawals()?);
         self.shared.copies.get_or_init(|| {
             Arc::new(Copies {
                 swarm,
@@ -381,7 +381,7 @@ impl Records {
 
     /// Withdraws what has these marks from all members. Blocks.
     pub(crate) fn withdraw(&self, marks: &[RunMark]) -> Result<(), StoreError> {
-        self.shared.store.withdraw(marks)?;
+        self.shared.store.copies().withdraw(marks)?;
         self.shared.copies.get().map_or(Ok(()), |it| it.on_withdrawals(&self.shared.store))
     }
 

@@ -72,7 +72,7 @@ impl Imports {
         // It is usually missing.
         let _ = std::fs::remove_file(store.root().join(SWEPT));
         let revoked = member.into_iter().flat_map(|it| it.revocations()).map(|it| it.peer);
-        Ok(Self { revoked: revoked.collect(), withdrawals: store.withdrawals()? })
+        Ok(Self { revoked: revoked.collect(), withdrawals: store.copies().withdrawals()? })
     }
 
     /// Returns false if a result was withdrawn, or if its builder was revoked.
