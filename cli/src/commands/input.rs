@@ -40,7 +40,7 @@ pub(super) fn absorb(path: &Path) {
 /// Releases a private file, or an ignored directory, that the user has named as an input.
 pub(super) fn name_input(path: &Path) {
     use mesh_store::privacy::{Naming, name};
-    name(path, if path.is_dir() { Naming::Mention } else { Naming::Exact });
+    name(path, if path.is_dir() { Naming::Input } else { Naming::Exact });
 }
 
 /// Returns a function that converts an error of reading what [`open`] returned.

@@ -23,7 +23,7 @@ pub(crate) fn run(store: &Store, args: &PutArgs) -> Result<(), CliError> {
     let (mut names, mut inquiry) = (Vec::new(), store.privacy().inquiry());
     let put = args.paths.iter().try_for_each(|path| {
         let is_whole = args.private || !path.is_dir();
-        inquiry.name(path, if is_whole { Naming::Exact } else { Naming::Mention });
+        inquiry.name(path, if is_whole { Naming::Exact } else { Naming::Input });
         let name = put(store, path, rule.as_ref(), &mut inquiry)?;
         let owners = match input::is_stdin(path) {
             true => inquiry.of_process(),

@@ -11,7 +11,7 @@ use super::inquiry::Inquiry;
 use super::owners::Owners;
 use super::place::Place;
 use super::process;
-use super::secrecy::{Consent, Naming, Secrecy};
+use super::secrecy::{Consent, Secrecy};
 
 /// Number of bytes in which a generator names itself.
 const HEADING_BYTES: u64 = 4096;
@@ -141,13 +141,8 @@ impl Inquiry {
         }
     }
 
-    fn naming_of(&self, path: &Path) -> Option<Naming> {
-        self.named.of(path).max(process::NAMED.lock().of(path))
-    }
-
     fn has_consent(&self, path: &Path, secrecy: Secrecy) -> bool {
-        let is_only_ignored = !secrecy.is_closed && !secrecy.is_secret;
-        self.naming_of(path).is_some_and(|it| it == Naming::Exact || is_only_ignored)
+        self.named.releases(path, secrecy) || process::NAMED.lock().releases(path, secrecy)
     }
 
     /// Applies what the user has named or committed to the private sources that a file was made from.
@@ -158,7 +153,7 @@ impl Inquiry {
         if place.checkout.as_ref().is_some_and(|it| it.has_committed(file)) {
             return owners.1.clear();
         }
-        let is_named = self.naming_of(file).is_some();
+        let is_named = self.has_consent(file, Secrecy { is_ignored: true, ..Secrecy::default() });
         for (source, secrecy) in &mut owners.1 {
             // Who names a program may not know what was compiled into it.
             if is_named && secrecy.consent == Consent::Earlier || self.has_consent(source, *secrecy)

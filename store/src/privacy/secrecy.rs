@@ -91,7 +91,9 @@ fn variable_of(source: &Path) -> Option<&str> {
 pub enum Naming {
     /// As an item or inside a word. That releases a file or directory that is only ignored.
     Mention,
-    /// As a directory to share. That releases the files in it that are only ignored.
+    /// As an input directory. Its own mode does not count either.
+    Input,
+    /// As a directory to share. That also releases the files in it that are only ignored.
     Directory,
     /// One by one. That releases everything at the path.
     Exact,
@@ -113,14 +115,23 @@ impl Named {
         }
     }
 
-    /// Returns the strongest naming that applies to a path.
-    pub(super) fn of(&self, path: &Path) -> Option<Naming> {
-        let all = path.ancestors().filter_map(|at| {
-            let naming = *self.0.get(at)?;
+    /// Returns true if a name covers a path that is private for these reasons.
+    pub(super) fn releases(&self, path: &Path, secrecy: Secrecy) -> bool {
+        let covers = |(at, naming): (&Path, Naming)| {
             // The word `src` does not name the ignored files in that directory.
-            (naming > Naming::Mention || at == path || Place::at(at).is_ignored()).then_some(naming)
-        });
-        if self.0.is_empty() { None } else { all.max() }
+            let is_meant =
+                || naming == Naming::Directory || at == path || Place::at(at).is_ignored();
+            let is_open_inside = || {
+                let mut inside = path.ancestors().take_while(|it| *it != at);
+                naming >= Naming::Input && !inside.any(Place::has_closed_mode)
+            };
+            naming == Naming::Exact
+                || !secrecy.is_secret
+                    && (!secrecy.is_ignored || is_meant())
+                    && (!secrecy.is_closed || is_open_inside())
+        };
+        !self.0.is_empty()
+            && path.ancestors().filter_map(|at| Some((at, *self.0.get(at)?))).any(covers)
     }
 }
 

@@ -219,7 +219,7 @@ fn what_a_local_action_has_encoded_stays_here_if_its_source_is_private() {
     let hiding = random.choose(&["chmod 600 chain/phrase", "echo phrase > .gitignore"]);
     let local = random.choose(&["local = True", "tags = ['no-remote']", "tags = ['local']"]);
     let lines = format!(
-        r#"git init -q; mkdir chain; echo 1 > chain/open; cat > chain/BUILD << 'END'
+        r#"git init -q; git add -Af; mkdir chain; echo 1 > chain/open; cat > chain/BUILD << 'END'
 genrule(name = "turned", srcs = glob(["phr*"]), outs = ["turned.out"], cmd = "rev $< > $@", {local})
 genrule(name = "joined", srcs = ["turned"], outs = ["joined.out"], cmd = "cat $< > $@")
 genrule(name = "free", srcs = ["open"], outs = ["free.out"], cmd = "rev $< $< > $@")

@@ -46,8 +46,8 @@ pub(super) struct ClientPlaces {
     pub(super) sharing: Sharing,
     /// Directories to which links lead. As for a project, the permissions of those above them do not count.
     linked: Vec<PathBuf>,
-    /// A private file that the client may have read by itself.
-    pub(super) within_reach: Option<PathBuf>,
+    /// The refusal of the private files that the client may have read by itself.
+    pub(super) within_reach: Option<OnlyHere>,
 }
 
 impl ClientPlaces {
@@ -92,12 +92,12 @@ impl ClientPlaces {
             file.file_name().is_some_and(|it| text.contains(&*it.to_string_lossy()))
         };
         let has_local_actions = LOCAL.iter().any(|it| text.contains(it));
-        let mut all = files.iter().chain(&ignored);
-        places.within_reach = all
-            .clone()
-            .find(is_named)
-            .or_else(|| all.next().filter(|_| has_local_actions))
-            .cloned();
+        let reached = files.iter().chain(&ignored).filter(|it| has_local_actions || is_named(it));
+        let reached = Vec::from_iter(reached.map(PathBuf::as_path));
+        places.within_reach = reached.first().map(|first| {
+            let reason = places.sharing.check_origins(&reached).err();
+            reason.unwrap_or_else(|| OnlyHere::PrivateFile(first.into()))
+        });
         // An ignored directory can be large, and a template is named.
         files.extend(ignored.iter().filter(is_named).cloned());
         Ok((places, files))
@@ -119,7 +119,9 @@ impl ClientPlaces {
                 rules.text.extend(text.split(' '));
             }
             // Bazel's own settings and its lock file are no inputs.
-            if !name.contains("bazelrc") && name != LOCK && self.sharing.check_origin(file).is_err()
+            if !name.contains("bazelrc")
+                && name != LOCK
+                && self.sharing.check_origins(&[file]).is_err()
             {
                 rules.ignored.push(file.to_owned());
             }

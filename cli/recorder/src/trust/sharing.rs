@@ -172,14 +172,18 @@ impl Sharing {
         self.check(|inquiry| inquiry.of_path(path).projects())
     }
 
-    /// Checks that a file is not ignored, and was not made from a private file.
-    pub(super) fn check_origin(&self, path: &Path) -> Result<(), OnlyHere> {
-        self.check(|inquiry| inquiry.of_path(path))
-    }
-
     /// Checks the same for everything at or below a path.
     pub(crate) fn check_owners_below(&self, path: &Path) -> Result<(), OnlyHere> {
         self.check(|inquiry| inquiry.projects_at(path))
+    }
+
+    /// Checks that files are not private, and were not made from private ones.
+    pub(super) fn check_origins(&self, files: &[&Path]) -> Result<(), OnlyHere> {
+        self.check(|inquiry| {
+            let mut owners = Owners::default();
+            files.iter().for_each(|it| _ = owners.add(&inquiry.of_path(it)));
+            owners
+        })
     }
 
     fn check(&self, find: impl FnOnce(&mut Inquiry) -> Owners) -> Result<(), OnlyHere> {
@@ -321,7 +325,7 @@ impl Sharing {
         let is_named = place == self.directory || self.named.iter().any(|it| it == place);
         let is_released = self.shared.iter().any(is_open) || roots.any(is_open_itself);
         if is_named || is_released && !has_credentials(place) {
-            return self.check_origin(place);
+            return self.check_origins(&[place]);
         }
         Err(OnlyHere::PrivateFile(place.into()))
     }
@@ -333,7 +337,7 @@ impl Sharing {
         if self.has_private_way(place, root) || has_credentials(place) {
             Err(refusal)
         } else {
-            self.check_origin(place)
+            self.check_origins(&[place])
         }
     }
 

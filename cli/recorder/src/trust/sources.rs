@@ -82,8 +82,7 @@ impl Sources {
             && content.length > 0
             && !self.store.privacy().is_product(content)
         {
-            let cause = sharing.check_origin(private).err().map_or_default(|it| format!("; {it}"));
-            format!("was made by Bazel itself, perhaps from {}{cause}", private.display())
+            format!("was made by Bazel itself, which can read private files: {private}")
         } else {
             return Ok(());
         };
