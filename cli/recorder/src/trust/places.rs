@@ -88,8 +88,13 @@ impl ClientPlaces {
             }
         }
         let Rules { text, ignored } = rules;
+        // A label ends with the name of its file.
+        let labels = std::collections::HashSet::<&str>::from_iter(
+            text.split(['"', '\'']).filter_map(|it| it.rsplit(['/', ':']).next()),
+        );
         let is_named = |file: &&PathBuf| {
-            file.file_name().is_some_and(|it| text.contains(&*it.to_string_lossy()))
+            file.file_name()
+                .is_some_and(|it| labels.contains(&*it.to_string_lossy().replace(' ', "")))
         };
         let has_local_actions = LOCAL.iter().any(|it| text.contains(it));
         let reached = files.iter().chain(&ignored).filter(|it| has_local_actions || is_named(it));
