@@ -51,7 +51,7 @@ pub(super) fn profiles_at(directory: &Path) -> Vec<PathBuf> {
 /// Returns the directory of the package from which `cargo install --path` has made a program.
 pub(super) fn package_of(program: &Path) -> Option<PathBuf> {
     let record = program.parent().filter(|it| it.ends_with("bin"))?.with_file_name(".crates.toml");
-    let (text, name) = (super::configuration::text_of(&record), program.file_name()?.to_str()?);
+    let (text, name) = (std::fs::read_to_string(record).ok()?, program.file_name()?.to_str()?);
     text.split("(path+file://").skip(1).find_map(|entry| {
         let (package, programs) = entry.split_once(")\" = [")?;
         let has_program = programs.split_once(']')?.0.contains(&format!("\"{name}\""));

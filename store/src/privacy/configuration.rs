@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use mesh_protocol::disclosure::is_closed;
 use parking_lot::Mutex;
 
 use super::cargo::sources_in;
@@ -191,7 +193,7 @@ impl Configuration {
     /// Returns true if the tool ran under a umask that closes all its files.
     pub(super) fn has_closed_files(&self) -> bool {
         let records = ["CMakeCache.txt", "build.ninja", "config.log"];
-        records.iter().any(|it| super::place::Place::has_closed_mode(&self.root.join(it)))
+        records.iter().any(|it| self.root.join(it).metadata().is_ok_and(|it| is_closed(it.mode())))
     }
 
     /// Returns the sources that compilers have listed in its directory; `None` if a list cannot be read.

@@ -10,11 +10,12 @@ use std::sync::atomic::Ordering;
 use mesh_protocol::disclosure::Restriction;
 
 use super::cargo::{package_of, profiles_at, roots_around};
+use super::consent::{Named, Naming, PrivateSources};
 use super::marks::Marks;
 use super::owners::Owners;
 use super::place::Place;
 use super::projects::other_project;
-use super::secrecy::{Consent, Named, Naming, PrivateSources};
+use super::secrecy::Consent;
 use super::{Privacy, Refusal, process};
 
 /// Directories of the system's packages and of the kernel. They contain no project, and most inputs.

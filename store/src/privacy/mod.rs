@@ -17,6 +17,7 @@
 mod cargo;
 mod checkout;
 mod configuration;
+mod consent;
 mod inquiry;
 mod made;
 mod marks;
@@ -41,18 +42,16 @@ use self::cargo::Profiles;
 #[doc(hidden)]
 pub use self::cargo::is_cargo_profile;
 pub use self::checkout::is_tracked;
+pub use self::consent::{Naming, PrivateSources, name, release};
 pub use self::inquiry::{Inquiry, is_of_system};
 use self::made::Made;
 use self::marks::Marks;
 pub use self::origin::python_source_of;
 pub use self::owners::Owners;
 pub use self::place::{has_credentials, has_secret_name, is_tool_state};
-pub use self::process::{
-    SettingsReader, absorb, name, obey, read_settings_with, release, rule, set_rule,
-};
+pub use self::process::{SettingsReader, absorb, obey, read_settings_with, rule, set_rule};
 use self::projects::Projects;
 pub use self::projects::{PROJECT_FILE, VERSION_CONTROL, other_project, settings_in, sources_of};
-pub use self::secrecy::{Naming, PrivateSources};
 use crate::StoreError;
 
 /// Reason why something stays on this machine. A path is the root of a project.

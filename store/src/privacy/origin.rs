@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 
 use super::cargo::is_cargo_profile;
 use super::configuration::{Configuration, text_of};
+use super::consent::NAMED;
 use super::inquiry::Inquiry;
 use super::owners::Owners;
 use super::place::Place;
-use super::process;
 use super::secrecy::{Consent, Secrecy};
 
 /// Number of bytes in which a generator names itself.
@@ -142,7 +142,7 @@ impl Inquiry {
     }
 
     fn has_consent(&self, path: &Path, secrecy: Secrecy) -> bool {
-        self.named.releases(path, secrecy) || process::NAMED.lock().releases(path, secrecy)
+        self.named.releases(path, secrecy) || NAMED.lock().releases(path, secrecy)
     }
 
     /// Applies what the user has named or committed to the private sources that a file was made from.

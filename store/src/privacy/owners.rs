@@ -80,11 +80,6 @@ impl Owners {
         known != Some(sum)
     }
 
-    /// Removes the private files that the settings release.
-    pub(super) fn apply_settings(&mut self) {
-        self.1.retain(|path, secrecy| !secrecy.is_released(path));
-    }
-
     pub(super) fn add_directory(&mut self, directory: &Path) {
         self.0.entry(directory.to_owned()).or_default();
     }

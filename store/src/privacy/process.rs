@@ -7,17 +7,12 @@ use mesh_protocol::disclosure::{Audience, Restriction, Rule};
 use mesh_protocol::name::Digest;
 use parking_lot::Mutex;
 
-use super::secrecy::{Named, Naming};
-
 /// Returns the restriction in a file of settings, or `None` if the file is invalid.
 pub type SettingsReader = fn(&Path) -> Option<Restriction>;
 
 static READER: OnceLock<SettingsReader> = OnceLock::new();
 pub(super) static OBEYED: OnceLock<(Restriction, Audience)> = OnceLock::new();
 pub(super) static ABSORBED: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
-pub(super) static NAMED: Mutex<Named> = Mutex::new(Named::new());
-/// Root of the project, and the paths of its setting `send.public`.
-pub(super) static PUBLIC: OnceLock<(PathBuf, Vec<PathBuf>)> = OnceLock::new();
 static RULE: Mutex<Option<Arc<Rule>>> = Mutex::new(None);
 
 /// Sets the reader of settings. A program without one knows no restrictions.
@@ -35,11 +30,6 @@ pub fn obey(restriction: Restriction, audience: Audience) {
     OBEYED.get_or_init(|| (restriction, audience));
 }
 
-/// Declares the paths without links that the settings of the project in `root` release. Only the first call counts.
-pub fn release(root: PathBuf, public: Vec<PathBuf>) {
-    PUBLIC.get_or_init(|| (root, public));
-}
-
 /// Declares the rule for the variables of this process. The last call counts.
 pub fn set_rule(rule: Rule) {
     *RULE.lock() = Some(Arc::new(rule));
@@ -48,11 +38,6 @@ pub fn set_rule(rule: Rule) {
 /// Returns that rule.
 pub fn rule() -> Option<Arc<Rule>> {
     RULE.lock().clone()
-}
-
-/// Records that the user has named a path for all work of this process.
-pub fn name(path: &Path, naming: Naming) {
-    NAMED.lock().add(path, naming);
 }
 
 /// Returns true if this process works in or below a directory.
