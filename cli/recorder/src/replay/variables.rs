@@ -9,7 +9,7 @@ use std::io::Read;
 use std::path::Path;
 
 use memchr::memmem::find;
-use mesh_protocol::disclosure::{Environment, is_of_session, matches};
+use mesh_protocol::disclosure::{Environment, is_of_session, leads_to_service, matches};
 use mesh_protocol::name::Digest;
 use mesh_store::{Store, files};
 use serde::{Deserialize, Serialize};
@@ -109,7 +109,9 @@ impl ChangedVariables {
             });
             *self.parts.entry(part).or_insert(found)
         });
-        parts[0].0 && parts.iter().all(|(_, are_unread)| *are_unread)
+        // Any library may look whether there is a display.
+        let has_other_services = self.names.iter().any(|name| leads_to_service(name));
+        !has_other_services && parts[0].0 && parts.iter().all(|(_, are_unread)| *are_unread)
     }
 
     /// Returns true if a run has read none of them. For any but those of the session, its first program has to show
