@@ -140,7 +140,8 @@ fn the_usage_of_a_member_stays_with_its_result() {
     let usage = Usage { wall_time: Span::from_s(2), cpu_time: Span::from_s(3), ..Usage::default() };
     let report = Report { usage, sections: vec![Section::default()], ..bench.report() };
     assert_eq!(bench.adopt(&report).unwrap().usage, usage);
-    let manifest = Manifests::new(&bench.path("home")).find(&bench.store, bench.command.keys.whole);
+    let manifests = Manifests::new(&bench.path("home"));
+    let manifest = manifests.find(&bench.store, bench.command.keys, &BTreeMap::new());
     assert_eq!(manifest.unwrap().usage, usage);
 }
 
