@@ -8,7 +8,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use mesh_node::driver::Driver;
+use mesh_events::Events;
+use mesh_node::driver::{Driver, DriverParts};
 use mesh_node::leasing::{Leasing, LeasingParts, Signer, Verifier};
 use mesh_node::net::membership::Membership;
 use mesh_node::net::memory::MemoryMesh;
@@ -281,8 +282,9 @@ async fn claiming(own_slots: u32, workers_slots: u32) {
     let requester = member(&net, 1, own_slots, &from).await;
     let _worker = member(&net, 2, workers_slots, &to).await;
     let policy = ForcePolicy::default();
-    let driver =
-        Driver::start_in_mesh(from.clone(), &requester, policy, own_slots, Box::new(|_| {}));
+    let driver = Driver::open(
+        DriverParts::new(from.clone(), Events::new(|_| ()), policy, own_slots).within(&requester),
+    );
     let input = ValueName(from.put_bytes(b"input").unwrap());
     let demand = |number: u32| {
         let (driver, thunk) = (driver.clone(), thunk(number, input));

@@ -23,7 +23,6 @@ pub mod pool;
 pub mod random;
 pub mod reach;
 pub mod records;
-mod released;
 pub mod sched;
 pub mod shared;
 pub mod time;

@@ -1,6 +1,10 @@
 //! Prints the hits of simulated laptops as CSV, for the study: `cargo run --release -p mesh-simulations --example copies`.
 
-use mesh_simulations::copies::{Hits, Team};
+#[allow(unreachable_pub, dead_code)] // tests share this file
+#[path = "../tests/models/copies.rs"]
+mod copies;
+
+use copies::{Hits, Team};
 
 const SEEDS: u64 = 5;
 

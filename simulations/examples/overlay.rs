@@ -1,8 +1,12 @@
 //! Prints the table of docs/internals/overlay.md: `cargo run --release -p mesh-simulations --example overlay`.
 
+#[allow(unreachable_pub, dead_code)] // tests share this file
+#[path = "../tests/models/overlay.rs"]
+mod overlay;
+
 use mesh_protocol::limits;
 use mesh_protocol::time::Span;
-use mesh_simulations::overlay::Overlay;
+use overlay::Overlay;
 
 const SETTLE: Span = Span::from_s(15 * 60);
 const MEASURE: Span = Span::from_s(5 * 60);

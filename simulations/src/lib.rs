@@ -22,9 +22,6 @@
 //! | [`platform`], [`network`], [`workload`] | hosts and outages; links and transfers; tasks, objects and jobs |
 //! | [`oracle`] | engine in which a [`policy`] knows the whole state |
 //! | [`mesh`] | engine that runs the protocol's own state machines |
-//! | [`membership`] | years of joins, renewals and revocations, apart from scheduling |
-//! | [`overlay`] | connections and traffic of idle members |
-//! | [`copies`] | hits of builds on laptops that keep results for each other |
 //! | [`simulation`] | input and output of both engines |
 //! | [`experiment`], [`report`] | many seeds, sweeps, comparisons; figures, HTML and traces |
 //! | [`provenance`] | version, and hashes of the files on which results depend |
@@ -81,20 +78,16 @@
 //!   within a tenth ([`experiment::Replay`]).
 
 pub mod config;
-pub mod copies;
 pub mod experiment;
 mod input;
 pub mod kernel;
 pub mod limits;
-pub mod membership;
 pub mod mesh;
 pub mod network;
 pub mod oracle;
-pub mod overlay;
 pub mod platform;
 pub mod policy;
 pub mod provenance;
 pub mod report;
 pub mod simulation;
-pub mod volunteers;
 pub mod workload;

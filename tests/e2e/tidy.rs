@@ -171,23 +171,14 @@ fn import_cycles_and_large_types_only_shrink() {
 
 #[test]
 fn commands_hand_over_work_only_through_a_session() {
-    let detours = [
-        "Driver::open",
-        "Driver::start",
-        ".demand(",
-        "Dispatcher",
-        "DriverOptions {",
-        "TestEvent::",
-        "XargsEvent::",
-        "Progress::",
-    ];
+    let detours = ["Driver::open", ".demand("];
     let mut found = Vec::new();
     for path in files()
         .into_iter()
         .filter(|it| it.starts_with("cli") && it.extension() == Some("rs".as_ref()))
     {
         let text = read(&path).unwrap_or_default();
-        let is_interface = path.ends_with("released.rs") || path.ends_with("lib.rs");
+        let is_interface = path.ends_with("lib.rs");
         if !is_interface && detours.iter().any(|it| text.contains(it)) {
             found.push(path);
         }

@@ -31,7 +31,6 @@ pub mod own_paths;
 mod path_binding;
 mod plan;
 mod reason;
-mod released;
 mod scan;
 mod tool;
 mod toolchain;
@@ -45,7 +44,6 @@ use mesh_protocol::thunk::Thunk;
 
 pub use call::colours::refuses_colours;
 pub use command::{CommandError, CommandLine, ImageRoot, PlannedCommand, UndeclaredPath};
-pub use context::projects::{PROJECT_FILE, VERSION_CONTROL, other_project_at_or_below};
 pub use context::second_key::KeyParts;
 use context::{Caches, Context, HeaderDiscovery};
 pub use diagnostics::{DiagnosticFormat, StaleObject, TerminalInfo};
@@ -59,7 +57,6 @@ pub use plan::{
 };
 use reason::FrontendError;
 pub use reason::LocalReason;
-pub use released::Preprocessing;
 pub use tool::{
     Tool, first_by_name, is_executable, is_linter, plain_path, tool_names_in, tools_in,
 };

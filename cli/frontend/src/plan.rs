@@ -167,8 +167,6 @@ pub enum PathDependence {
     DebugInformation,
     /// The result depends on it, for this reason.
     Yes(String),
-    /// Never occurs: a compile that expands `__FILE__` to an absolute path has [`Self::Yes`], and others do not depend on it.
-    IfExpanded(crate::Preprocessing),
 }
 
 impl From<&PathUse> for PathDependence {

@@ -32,13 +32,13 @@ mod observe;
 mod os;
 mod programs;
 mod recorder;
-mod released;
 mod remote;
 mod replay;
 pub mod team;
 mod trust;
 
 pub use formats::marks::SECTION_MARK;
+pub use mesh_store::{BuildError, ErrorKind};
 #[doc(hidden)]
 pub use mesh_watch::packet::has_socket_pairs;
 pub use model::action::{Action, ActionEnd, ActionImage, ActionOutput};
@@ -63,7 +63,6 @@ pub use os::{child, own_program};
 pub use programs::generators;
 pub use programs::sandboxed::{check_sandboxed, is_repeatable_call};
 pub use recorder::Recorder;
-pub use released::{BuildError, ErrorKind};
 pub use remote::action::ActionPlanner;
 pub use remote::command::{RemoteCommand, RemoteResult};
 pub use remote::inside::run_if_asked;

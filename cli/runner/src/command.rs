@@ -103,7 +103,7 @@ impl Attempts {
     pub fn conclude(&mut self, end: Result<Ran, BuildError>) {
         let not_started = (RecordedEnd { code: NOT_STARTED, ..RecordedEnd::default() }, None);
         let (ended, member) = end.as_ref().unwrap_or(&not_started);
-        self.time = self.turn.end((&self.command, self.options), ended, member.as_deref());
+        self.time = self.turn.end(&self.command, ended, member.as_deref());
         self.end = Some(end);
     }
 }

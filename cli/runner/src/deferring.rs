@@ -86,8 +86,7 @@ impl<T: Send + 'static> Runner<T> {
             let hint = "`mesh submit -i IN -o OUT -- CMD` runs any command";
             failed(&"the files of the first one are not known", Some(hint))
         })?;
-        let prediction =
-            elsewhere.predict(&self.recorder, (&task.command, task.options), &task.items);
+        let prediction = elsewhere.predict(&self.recorder, &task.command, &task.items);
         let prediction =
             Prediction { is_final: true, ..prediction.map_err(|it| failed(&it, None))? };
         // Nobody can offer it again if it turns out to depend on chance.

@@ -6,23 +6,21 @@ use std::time::Duration;
 use mesh_events::{CommandEnd, Event, Events, ReturnCause};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::offload::WorkId;
-use mesh_recorder::{OnlyHere, RecordOptions, RecordedCommand, RecordedEnd, RemoteCommand};
+use mesh_recorder::{OnlyHere, RecordedCommand, RecordedEnd, RemoteCommand};
 
-use crate::{SessionOptions, released};
+use crate::SessionOptions;
 
 #[derive(Clone)]
 pub(crate) struct Reporter {
     pub(crate) events: Events,
-    observer: Option<released::Observer>,
 }
 
 impl Reporter {
     pub(crate) fn new(options: &SessionOptions) -> Self {
-        Self { events: options.events.clone(), observer: options.observer.clone() }
+        Self { events: options.events.clone() }
     }
 
     pub(crate) fn sent(&self, member: PeerId, command: &RemoteCommand) {
-        self.observe(released::Event::Sent(member, command));
         if self.events.lists_files {
             let variables = texts(command.variables());
             self.events.emit(&Event::CommandSent {
@@ -41,20 +39,16 @@ impl Reporter {
             OnlyHere::NoResult(_) => ReturnCause::NoResult,
             _ => ReturnCause::Refused,
         };
-        if !is_expected {
-            self.observe(released::Event::Returned(reason));
-        }
         self.events.emit(&Event::CommandReturned { id, cause, text: reason.to_string() });
     }
 
     pub(crate) fn ended(
         &self,
         id: Option<WorkId>,
-        (command, options): (&RecordedCommand, RecordOptions),
+        command: &RecordedCommand,
         (end, member): (&RecordedEnd, Option<&str>),
         time: Duration,
     ) {
-        self.observe(released::Event::Ended { command, options, end, member, time });
         self.events.emit(&Event::CommandEnded(CommandEnd {
             id,
             argv: texts(&command.words),
@@ -69,17 +63,11 @@ impl Reporter {
     }
 
     pub(crate) fn learning(&self) {
-        self.observe(released::Event::Learning);
         self.events.emit(&Event::Learning);
     }
 
     pub(crate) fn not_learned(&self, reason: &str) {
-        self.observe(released::Event::NotLearned(reason));
         self.events.emit(&Event::NotLearned(reason.to_owned()));
-    }
-
-    fn observe(&self, event: released::Event<'_>) {
-        self.observer.iter().for_each(|observer| observer(event));
     }
 }
 

@@ -45,8 +45,6 @@ pub struct SessionOptions {
     pub shared: Vec<PathBuf>,
     /// Rule for their variables and private files. The caller prepares each environment with it.
     pub rule: Arc<Rule>,
-    /// Receiver of their events in the form of release 0.2.0.
-    pub observer: Option<crate::released::Observer>,
 }
 
 impl SessionOptions {
@@ -62,7 +60,6 @@ impl SessionOptions {
             directory: PathBuf::new(),
             shared: Vec::new(),
             rule,
-            observer: None,
         }
     }
 }

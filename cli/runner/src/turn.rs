@@ -111,7 +111,7 @@ impl Turn {
     /// Learns from the end of the command. Returns the time since it got its place.
     pub fn end(
         &mut self,
-        call: (&RecordedCommand, RecordOptions),
+        command: &RecordedCommand,
         end: &RecordedEnd,
         member: Option<&str>,
     ) -> Duration {
@@ -121,7 +121,7 @@ impl Turn {
         {
             elsewhere.learn_from(self.session.board(), &self.items, end);
         }
-        self.session.reporter.ended(Some(self.id), call, (end, member), time);
+        self.session.reporter.ended(Some(self.id), command, (end, member), time);
         if !end.is_reused {
             self.ending = Ending::Ran(time.into());
         }

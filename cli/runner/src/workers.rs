@@ -22,8 +22,7 @@ pub fn slots(home: &Path, audience: &Audience) -> u32 {
 pub(crate) fn width(home: &Path) -> Slots {
     match ask(home, &Request::Width) {
         Ok(Some(Reply::Width(slots))) => slots,
-        // A node of release 0.1.0 does not know the question.
-        _ => peers(home).map_or_default(|peers| peers.width(&BTreeMap::new())),
+        _ => Slots::default(),
     }
 }
 

@@ -107,7 +107,7 @@ pub(crate) fn serve_calls(args: &ServeCallsArgs) -> Result<u8, CliError> {
         bind: false,
         root: Some(mesh_recorder::root_of(&args.root)),
         service: Some(service),
-        offers: None,
+        offers_watched_calls: false,
         // The environment of this process is only that of the first call.
         rule: Arc::new(Rule { inherited: None, ..(*default.rule).clone() }),
         ..default
@@ -136,7 +136,7 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
         .or_else(|| settings.map_paths.value.is_on().then(around_both)?);
     Ok(BuildOptions {
         watched: settings.watch.value.clone(),
-        offers: Some(Offers::default()),
+        offers_watched_calls: true,
         rule: Arc::new(settings.send.rule(&VariableArgs::default())?),
         command,
         mode: if settings.eager.value { ExecutionMode::Eager } else { ExecutionMode::Lazy },

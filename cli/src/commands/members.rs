@@ -32,11 +32,8 @@ pub(super) fn details() -> Result<Option<Details>, CliError> {
             serde_json::from_str(&json).map_err(|_| unexpected_reply())
         }
         Ok(None) => Ok(Membership::open(&home)?.as_ref().map(Details::at_rest)),
-        // A node of another version knows no reasons, and renews nothing.
-        _ => {
-            let Some(membership) = Membership::open(&home)? else { return Ok(None) };
-            Ok(Some(Details::of_other_version(&membership, &peers()?.members)))
-        }
+        Ok(Some(_)) => Err(unexpected_reply()),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -47,7 +47,7 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
         .try_for_each(print_line)
 }
 
-/// Returns the details of the reason why the node accepts no thunks. A node of release 0.1.0 has none.
+/// Returns the details of the reason why the node accepts no thunks.
 fn rest() -> Result<Option<Rest>, CliError> {
     Ok(match ask(&home::directory()?, &Request::Rest) {
         Ok(Some(Reply::Details(json))) => serde_json::from_str(&json).unwrap_or_default(),

@@ -3,8 +3,8 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use mesh_frontend::PROJECT_FILE;
 use mesh_protocol::disclosure::{Audience, Restriction, TeamRule};
+use mesh_store::privacy::PROJECT_FILE;
 use serde::Deserialize;
 
 use super::section::Keys;

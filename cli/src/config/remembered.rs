@@ -1,8 +1,7 @@
 //! The file in which `mesh join` remembers its flags for later starts.
 //!
 //! That file has the keys of the configuration file, and overrides each of them until the user changes it there. mesh never
-//! writes the configuration file itself: it belongs to the user, and release 0.1.0 refuses unknown keys. Release 0.2.0 does
-//! so in this file too, so all that it does not know looks like a comment.
+//! writes the configuration file itself: it belongs to the user.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,10 +19,7 @@ use crate::args::{IdleExit, JoinArgs};
 use crate::error::CliError;
 use crate::exit;
 
-/// Keys that release 0.2.0 does not know.
-const LATER_KEYS: [&str; 2] = ["join.grace", "join.keep-all"];
-
-/// Beginning of a line with one of [`LATER_KEYS`].
+/// Beginning of some lines that releases 0.3.0 and 0.4.0 have written.
 const LATER: &str = "#+ ";
 
 /// Beginning of a line with the value of the configuration file that a flag has overridden.
@@ -140,8 +136,7 @@ impl Config {
         }
         let mut text = "# Flags that `mesh join` remembers.\n".to_owned();
         for (key, value) in &chosen {
-            let mark = if LATER_KEYS.contains(key) { LATER } else { "" };
-            text += &format!("{mark}{key} = {value}\n");
+            text += &format!("{key} = {value}\n");
             text.extend(
                 self.written.get(key).map(|value| format!("{OVERRIDDEN}{key} = {value}\n")),
             );

@@ -40,7 +40,9 @@ impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File(line) => write!(f, "line {line}"),
-            Self::Project(line) => write!(f, "line {line} of {}", mesh_frontend::PROJECT_FILE),
+            Self::Project(line) => {
+                write!(f, "line {line} of {}", mesh_store::privacy::PROJECT_FILE)
+            }
             Self::Environment(variable) => f.write_str(variable),
             Self::Default | Self::Remembered | Self::Flag => f.write_str(self.word()),
         }

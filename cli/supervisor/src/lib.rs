@@ -19,7 +19,6 @@ mod pass;
 pub mod placeholder;
 mod prediction;
 mod project;
-mod released;
 mod resources;
 mod slots;
 mod step;
@@ -39,7 +38,6 @@ pub use output::presenter::Presenter;
 pub use pass::SANDBOX_FAILED;
 pub use prediction::{PredictedStep, Unmodelled, predict, predict_with};
 pub use project::BESIDE_ROOT;
-pub use released::{Console, DriverOptions, run, run_plain};
 pub use resources::ExecutionResources;
 pub use slots::build_command::jobs_limit;
 pub use supervisor::{

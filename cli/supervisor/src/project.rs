@@ -21,7 +21,7 @@ pub(crate) fn relocation_of(
 ) -> Option<Arc<Relocation>> {
     let relocation = (**relocation?).clone().with_installations(planned.installations.clone());
     Some(Arc::new(match planned.path_dependence {
-        PathDependence::Yes(_) | PathDependence::IfExpanded(_) => return None,
+        PathDependence::Yes(_) => return None,
         PathDependence::No => relocation,
         PathDependence::DebugInformation => relocation.accepting_in_objects(),
     }))
@@ -33,7 +33,6 @@ pub(crate) fn path_dependence(has_relocation: bool, planned: &PlannedThunk) -> O
         _ if !has_relocation => Some("unusual characters in the path".to_owned()),
         PathDependence::No | PathDependence::DebugInformation => None,
         PathDependence::Yes(ref reason) => Some(reason.clone()),
-        PathDependence::IfExpanded(_) => Some("it may expand __FILE__".to_owned()),
     }
 }
 

@@ -50,22 +50,6 @@ const INCOMPLETE: u8 = 1;
 /// Maximum number of passes that look for the reason why a target is missing. Calls with random arguments would need ever more.
 const EXPLAINING_PASSES_MAX: usize = 8;
 
-/// Permission for other members to run watched calls, with a receiver of their events in the form of release 0.2.0.
-#[derive(Clone)]
-pub struct Offers(pub mesh_runner::Observer);
-
-impl std::fmt::Debug for Offers {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Offers")
-    }
-}
-
-impl Default for Offers {
-    fn default() -> Self {
-        Self(Arc::new(|_| ()))
-    }
-}
-
 /// Options of a build.
 #[derive(Clone, Debug)]
 pub struct BuildOptions {
@@ -89,7 +73,7 @@ pub struct BuildOptions {
     /// Names of tools whose calls are recorded if no model covers them.
     pub watched: Vec<String>,
     /// Set if other members may run the tools which `watched` names one by one.
-    pub offers: Option<Offers>,
+    pub offers_watched_calls: bool,
     /// Runs each step once even if its result is known, and replaces that result.
     pub rerun: bool,
     /// Answers calls from outside instead of running the build command.

@@ -14,7 +14,6 @@ pub mod engine;
 pub mod huge_pages;
 pub mod plan;
 pub mod query;
-mod released;
 
 use std::future::Future;
 use std::os::fd::OwnedFd;
@@ -27,7 +26,6 @@ pub use mesh_protocol::outcome::{Excess, Exit, Outcome};
 use mesh_protocol::thunk::{Isolation, Thunk};
 use mesh_store::StoreError;
 pub use mesh_watch::proc;
-pub use released::proc_stat;
 use thiserror::Error;
 use tokio::sync::oneshot;
 

@@ -67,7 +67,7 @@ fn requests() -> [Request; 19] {
         | Request::Find(_)
         | Request::Bring(_)
         | Request::Stored(_)
-        | Request::Build
+        | Request::Build(..)
         | Request::Stop
         | Request::Submit(_)
         | Request::Submissions
@@ -75,11 +75,11 @@ fn requests() -> [Request; 19] {
         | Request::Dismiss(_)
         | Request::Answer(_) => {}
         // Added since; see `additions`.
-        Request::BuildKeeping | Request::Width | Request::Details | Request::Redeem(..) => {}
+        Request::CacheUse | Request::Width | Request::Details | Request::Redeem(..) => {}
         Request::FindResults(_) | Request::FetchFrom(..) | Request::PublishResults { .. } => {}
         Request::PauseFor(_) | Request::Rest | Request::Credit => {}
-        Request::BuildFor(_) | Request::Watch | Request::WidthFor(_) => {}
-        Request::Uploads(_) | Request::BuildSharing(..) | Request::ShareResults(..) => {}
+        Request::Watch | Request::WidthFor(_) => {}
+        Request::Uploads(_) | Request::ShareResults(..) => {}
         Request::WithdrawResults(_) | Request::HandOver(_) | Request::WithdrawOtherResults(_) => {}
     }
     [
@@ -95,7 +95,7 @@ fn requests() -> [Request; 19] {
         Request::Find(RecordKey::Provider(value().digest())),
         Request::Bring(RecordKey::Provider(value().digest())),
         Request::Stored(vec![value().digest()]),
-        Request::Build,
+        Request::Build(Box::default(), None),
         Request::Stop,
         Request::Submit(SubmissionId(value())),
         Request::Submissions,
@@ -337,14 +337,13 @@ fn list<T: Serialize>(format: Format, messages: impl IntoIterator<Item = T>) -> 
     lines
 }
 
-/// Messages that are sent only after [`Request::BuildKeeping`] has succeeded.
 #[test]
 fn additions() {
     let policies = [OutputPolicy::Fetch, OutputPolicy::Copy, OutputPolicy::Keep];
     let to_node = policies.map(ToNode::Outputs).into_iter().chain([ToNode::Bring(vec![])]);
     let to_build = [ToBuild::Kept([].into()), ToBuild::Arrived(vec![]), ToBuild::Lost(vec![])];
     let all =
-        [list(REQUEST, [Request::BuildKeeping]), list(TO_NODE, to_node), list(TO_BUILD, to_build)];
+        [list(REQUEST, [Request::CacheUse]), list(TO_NODE, to_node), list(TO_BUILD, to_build)];
     let bytes: Vec<&str> = all.iter().flat_map(|list| list.lines().skip(1)).collect();
     assert_eq!(bytes, ["12", "0700", "0701", "0702", "0800", "0600", "0700", "0800"]);
 }

@@ -62,13 +62,10 @@ use crate::submissions::SubmissionInfo;
 
 /// Version of the messages. Must be raised whenever one changes, which a test of their bytes
 /// detects.
-const VERSION: u8 = 9;
+const VERSION: u8 = 10;
 
 /// Format of requests. The largest one is a list of names.
 const REQUEST: Format = format(*b"\x89MASK\0\0", 64 * 1024);
-
-/// Format of the question of [`cache_use`], for which the released [`Request`] has no room.
-const CACHE_USE: Format = format(*b"\x89MUSAGE", 8);
 
 /// Format of replies. The largest one has all members with their addresses.
 const REPLY: Format = format(
@@ -117,8 +114,9 @@ pub enum Request {
     Bring(RecordKey),
     /// Publish these objects, which a person added to the store. At most [`limits::STORED_NAMES`].
     Stored(Vec<Digest>),
-    /// Run the thunks of a build. The connection continues as a [`BuildSession`].
-    Build,
+    /// Run the thunks of a build with these workers and [builders](Audience::builders). The connection continues as a
+    /// [`BuildSession`].
+    Build(Box<Audience>, Option<Vec<String>>),
     /// Stop the node.
     Stop,
     /// Hand a job that is in the store to its keepers.
@@ -131,15 +129,15 @@ pub enum Request {
     Dismiss(PeerId),
     /// Forward the queries of a thunk. The connection continues as an [`Answerer`].
     Answer(ThunkName),
-    /// Like [`Request::Build`], for a build that may leave outputs on workers. A node of release 0.1.0 refuses it.
-    BuildKeeping,
-    /// Return the number of slots of the connected workers. A node of release 0.1.0 does not answer.
+    /// Return the use of the cache by the team, as [`Reply::Details`].
+    CacheUse,
+    /// Return the number of slots of the connected workers.
     Width,
-    /// Return the [`Details`] of the node and its members. A node of release 0.1.0 refuses it.
+    /// Return the [`Details`] of the node and its members.
     Details,
-    /// Redeem another ticket of the node's mesh, under a new name if there is one. A node of release 0.1.0 refuses it.
+    /// Redeem another ticket of the node's mesh, under a new name if there is one.
     Redeem(Box<Ticket>, Option<String>),
-    /// Fetch the results that trusted members share under a name. A node of release 0.1.0 refuses it, and the next two.
+    /// Fetch the results that trusted members share under a name.
     FindResults(ThunkName),
     /// Fetch objects from a member. At most [`limits::STORED_NAMES`].
     FetchFrom(PeerId, Vec<Digest>),
@@ -150,24 +148,18 @@ pub enum Request {
         /// True to reply only when other members keep them.
         is_urgent: bool,
     },
-    /// Stop running thunks for others for this time. A node of release 0.1.0 refuses it, and the next two.
+    /// Stop running thunks for others for this time.
     PauseFor(Span),
     /// Return the node's [`Rest`](crate::owner::Rest), if it has one, as [`Reply::Details`].
     Rest,
     /// Return the node's [`Ledger`](mesh_protocol::sched::credit::Ledger), as [`Reply::Details`].
     Credit,
-    /// Like [`Request::BuildKeeping`], for a build that chooses its workers. A node of release 0.1.0 refuses it.
-    BuildFor(Box<Audience>),
-    /// Watch the pool. The connection continues as a [`Subscription`]. A node of release 0.1.0 refuses it.
+    /// Watch the pool. The connection continues as a [`Subscription`].
     Watch,
-    /// Like [`Request::Width`], for such a build. A node of release 0.1.0 refuses it.
+    /// Like [`Request::Width`], for a build that chooses its workers.
     WidthFor(Box<Audience>),
-    /// Return the running [uploads](crate::submissions::UploadInfo) of a job, as [`Reply::Details`]. A node of release
-    /// 0.2.0 refuses it.
+    /// Return the running [uploads](crate::submissions::UploadInfo) of a job, as [`Reply::Details`].
     Uploads(SubmissionId),
-    /// Like [`Request::BuildFor`], with its [builders](Audience::builders), for a build whose results other members keep.
-    /// A node of release 0.2.0 refuses it, and the next three.
-    BuildSharing(Box<Audience>, Option<Vec<String>>),
     /// Have these members keep the results that the memo has under a name.
     ShareResults(ThunkName, Readers),
     /// Withdraw the results of these runs from all members. At most [`limits::WITHDRAWN_KEPT`].
@@ -320,9 +312,9 @@ pub fn withdraw(
     store.copies().withdraw(marks).map(|()| Some(reason))
 }
 
-/// Returns the use of the cache by the team; `None` unless a node runs that knows the question.
+/// Returns the use of the cache by the team; `None` unless a node runs.
 pub fn cache_use(home: &Path) -> Option<CacheUse> {
-    match exchange(home, &frame(CACHE_USE, &()).ok()?, PATIENCE) {
+    match ask(home, &Request::CacheUse) {
         Ok(Some(Reply::Details(json))) => serde_json::from_str(&json).ok(),
         _ => None,
     }

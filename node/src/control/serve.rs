@@ -412,12 +412,7 @@ async fn serve_connection(
     sessions: Arc<Semaphore>,
 ) -> io::Result<Option<(UnixStream, Option<Audience>, OwnedSemaphorePermit)>> {
     let body = within(PATIENCE, read_request(&mut stream)).await?;
-    if body == super::CACHE_USE.magic {
-        let reply = frame(REPLY, &details(&node.records().cache_use().await))?;
-        return within(PATIENCE, stream.write_all(&reply)).await.map(|()| None);
-    }
-    let extended = |error| super::opening::Extended::request_in(&body).ok_or(error);
-    let request = match codec::decode(REQUEST, &body).or_else(extended) {
+    let request = match codec::decode(REQUEST, &body) {
         Ok(request) => request,
         Err(error) => {
             // A command of another version recognises ours by this reply.
@@ -444,9 +439,7 @@ async fn serve_connection(
     let patience = request.patience();
     let is_last = request == Request::Stop;
     let (is_build, audience) = match &request {
-        Request::Build | Request::BuildKeeping => (true, None),
-        Request::BuildFor(audience) => (true, Some((**audience).clone())),
-        Request::BuildSharing(audience, builders) => {
+        Request::Build(audience, builders) => {
             let is_choosy = audience.has_lists() || audience.has_volunteers || builders.is_some();
             (
                 true,
@@ -577,13 +570,8 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             handle.dismiss(peer).await;
             Reply::Done
         }
-        Request::Answer(_)
-        | Request::Build
-        | Request::BuildKeeping
-        | Request::BuildFor(_)
-        | Request::BuildSharing(..)
-        | Request::Watch
-        | Request::Stop => Reply::Done,
+        Request::CacheUse => details(&node.records().cache_use().await),
+        Request::Answer(_) | Request::Build(..) | Request::Watch | Request::Stop => Reply::Done,
     }
 }
 

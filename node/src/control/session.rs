@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use mesh_protocol::codec::{self, CodecError, Format, Message};
 use mesh_protocol::disclosure::Audience;
@@ -35,7 +35,7 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, watch};
 
-use super::opening::{Extended, OpenError, connect};
+use super::opening::connect;
 use super::{AskError, Request, format};
 use crate::driver::Load;
 use crate::frame;
@@ -57,24 +57,16 @@ const BURST: usize = 64;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ToNode {
-    Ready {
-        run: u64,
-        name: ThunkName,
-        thunk: Vec<u8>,
-        level: Level,
-    },
+    Ready { run: u64, name: ThunkName, thunk: Vec<u8>, level: Level },
     Levels(Vec<(u64, Level)>),
     Stop(u64),
     Slots(u32),
     LookUp(ThunkName),
     Prefer(PeerId),
     Backlog(Backlog),
-    /// Only after [`Request::BuildKeeping`].
     Outputs(OutputPolicy),
     Bring(Vec<ValueName>),
-    /// Only after [`Request::BuildSharing`].
     Share(ThunkName),
-    /// Only after an [extended](super::opening::Extended) request.
     LookUpEither(ThunkName, ThunkName),
 }
 
@@ -87,7 +79,6 @@ pub(super) enum ToBuild {
     /// Number of thunks of own builds that run here, and of those that wait for a slot.
     Load(u32, u32),
     Learned(ThunkName, BTreeMap<Tag, OutputObject>, Option<PeerId>),
-    /// Only after [`ToNode::Outputs`], like the next two.
     Kept(KeptOutputs),
     Arrived(Vec<ValueName>),
     Lost(Vec<ValueName>),
@@ -110,38 +101,8 @@ impl BuildSession {
 
     /// Like [`BuildSession::open`], for a build that chooses its workers.
     pub async fn open_for(home: &Path, audience: &Audience) -> Result<Option<Self>, AskError> {
-        let chosen = || Box::new(audience.clone());
-        let is_choosy = audience.has_lists() || audience.has_volunteers;
-        let sharing = Request::BuildSharing(chosen(), audience.builders.clone());
-        // The latest request first.
-        match connect(home, &Extended::new(sharing.clone())).await {
-            Ok(stream) => return Ok(stream.map(|stream| Self::over(stream, &sharing, true))),
-            Err(OpenError::UnknownRequest) => {}
-            Err(OpenError::Failed(error)) => return Err(error),
-        }
-        let requests = [
-            sharing,
-            if is_choosy { Request::BuildFor(chosen()) } else { Request::BuildKeeping },
-            Request::Build,
-        ];
-        for request in requests {
-            // An older node has no volunteers, but it would ignore the lists.
-            let too_old = match request {
-                Request::BuildSharing(..) => None,
-                _ if audience.builders.is_some() => Some("workers.results-from"),
-                Request::Build if audience.has_lists() => Some("workers.allow and workers.deny"),
-                _ => None,
-            };
-            if let Some(setting) = too_old {
-                return Err(io::Error::other(format!("it is too old for {setting}")).into());
-            }
-            match connect(home, &request).await {
-                Ok(stream) => return Ok(stream.map(|stream| Self::over(stream, &request, false))),
-                Err(OpenError::UnknownRequest) => {}
-                Err(OpenError::Failed(error)) => return Err(error),
-            }
-        }
-        Err(AskError::Version)
+        let request = Request::Build(Box::new(audience.clone()), audience.builders.clone());
+        Ok(connect(home, &request).await?.map(Self::over))
     }
 
     /// Leases the thunks to this member first, whenever it has a free slot.
@@ -166,9 +127,7 @@ impl BuildSession {
         }
     }
 
-    fn over(stream: UnixStream, request: &Request, knows_second_keys: bool) -> Self {
-        let can_keep = *request != Request::Build;
-        let can_share = matches!(request, Request::BuildSharing(..));
+    fn over(stream: UnixStream) -> Self {
         let (read, write) = stream.into_split();
         let (event_sender, events) = mpsc::channel(BURST);
         let (request_sender, requests) = mpsc::channel(BURST);
@@ -178,11 +137,9 @@ impl BuildSession {
                 tracing::warn!(%error, "cannot read the messages of the node");
             }
         });
-        // Asks for `LeaseUpdate::LeasedTo` in a way that a node of release 0.1.0 ignores. The channel is empty.
-        let _ = request_sender.try_send(LeasingRequest::Levels(Vec::new()));
         tokio::spawn(send_to_node(write, requests));
         let requests = LeasingSender::Remote(request_sender);
-        Self { client: Client { events, requests, load, can_keep, can_share, knows_second_keys } }
+        Self { client: Client { events, requests, load, can_share: true } }
     }
 }
 
@@ -277,22 +234,18 @@ pub(super) async fn serve(
         None => leasing.client(),
     };
     let (read, write) = stream.into_split();
-    // A build of release 0.1.0 cannot decode the receivers of leases. Later ones begin with an empty list of levels.
-    let wants_receivers = OnceLock::new();
     tokio::select! {
-        ended = receive_from_build(read, requests, &wants_receivers) => ended,
-        ended = send_to_build(write, events, load, &wants_receivers) => ended,
+        ended = receive_from_build(read, requests) => ended,
+        ended = send_to_build(write, events, load) => ended,
     }
 }
 
 async fn receive_from_build(
     mut read: OwnedReadHalf,
     mut requests: LeasingSender,
-    wants_receivers: &OnceLock<bool>,
 ) -> io::Result<()> {
     while let Some(bytes) = frame::read(&mut read, TO_NODE.bytes_max, NO_LIMIT).await? {
         let message = super::parse(TO_NODE, &bytes)?;
-        wants_receivers.get_or_init(|| matches!(&message, ToNode::Levels(all) if all.is_empty()));
         let request = match message {
             ToNode::Ready { run, name, thunk, level } => {
                 if ThunkName::of(&thunk) != name {
@@ -326,7 +279,6 @@ async fn send_to_build(
     mut write: OwnedWriteHalf,
     mut events: mpsc::Receiver<LeasingEvent>,
     mut load: watch::Receiver<Load>,
-    wants_receivers: &OnceLock<bool>,
 ) -> io::Result<()> {
     let mut queue: VecDeque<LeasingEvent> = VecDeque::new();
     let mut new_load = Some(*load.borrow_and_update());
@@ -337,8 +289,6 @@ async fn send_to_build(
         }
         tokio::select! {
             event = events.recv() => match event {
-                Some(LeasingEvent::Update(LeaseUpdate::LeasedTo(..)))
-                    if wants_receivers.get() != Some(&true) => {}
                 Some(event) if queue.len() < limits::SESSION_QUEUE => queue.push_back(event),
                 Some(_) => return Err(io::Error::other("the build does not read")),
                 None => return Ok(()),

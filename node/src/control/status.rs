@@ -150,7 +150,7 @@ impl NodeStatus {
             metrics,
             slots: status.slots.0,
             given: status.slots.1,
-            held: node.owner().reason().map(SharingLimit::released),
+            held: node.owner().reason(),
             revoked: node.swarm().revoked(),
             own_cores: status.cores.0,
             others_cores: status.cores.1,

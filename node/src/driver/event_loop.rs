@@ -257,7 +257,6 @@ impl DriverLoop {
             DriverRequest::Audience(audience) => self.gate.audience = *audience,
             DriverRequest::Prefetch(thunk) => drop(self.query_memo(thunk)),
             DriverRequest::Slots(slots) => self.set_slots(slots),
-            DriverRequest::Withdraw(thunk) => self.executors.withdraw(thunk),
             DriverRequest::Abandon(thunk) => self.executors.abandon(thunk),
             DriverRequest::Cancel(reason) => {
                 self.apply(Input::Cancel(Arc::clone(&reason)));

@@ -29,23 +29,18 @@ impl NodeLink {
 
     pub(super) fn send(&mut self, request: LeasingRequest) {
         let request = match request {
-            LeasingRequest::LookUpEither(name, _) if !self.client.knows_second_keys => {
+            LeasingRequest::LookUpEither(name, _) if !self.client.can_share => {
                 LeasingRequest::LookUp(name, None)
             }
             other => other,
         };
-        let is_known = match request {
-            LeasingRequest::Outputs(_) => self.client.can_keep,
-            LeasingRequest::Share(_) => self.client.can_share,
-            _ => true,
-        };
-        if is_known {
+        if self.client.can_share || !matches!(request, LeasingRequest::Share(_)) {
             self.outbox.push_back(request);
         }
     }
 
     pub(super) fn knows_second_keys(&self) -> bool {
-        self.client.knows_second_keys
+        self.client.can_share
     }
 
     pub(super) fn lend(&mut self, cores: u32) {

@@ -12,7 +12,6 @@ mod link;
 mod neighbours;
 mod notes;
 mod own_runs;
-mod released;
 mod restore;
 mod run_failures;
 mod second_keys;
@@ -37,7 +36,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 pub use self::board::{Board, Place};
 use self::event_loop::DriverLoop;
-pub use self::released::{Progress, Watcher};
 pub(crate) use self::restore::contains_common_root;
 pub use self::restore::{find_result, restore_outputs};
 pub use self::run_failures::RunFailures;
@@ -140,7 +138,6 @@ enum DriverRequest {
     Prefetch(ThunkName),
     Slots(u32),
     Outputs(OutputPolicy),
-    Withdraw(ThunkName),
     Abandon(ThunkName),
     Cancel(Arc<str>),
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use mesh_events::{Event, Events};
 use mesh_protocol::limits;
 use mesh_protocol::name::{OutputRef, ThunkName, ValueName};
 use mesh_protocol::path::AbsPath;
@@ -17,7 +18,7 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::control::BuildSession;
-use crate::driver::{Driver, Offload, Progress};
+use crate::driver::{Driver, DriverParts, Offload};
 use crate::leasing::client::{Client, LeaseUpdate, LeasingEvent, LeasingRequest, LeasingSender};
 use mesh_sandbox::{Engine, Exit, Outcome, RunFuture, SandboxJob};
 
@@ -72,30 +73,25 @@ impl World {
             events: event_receiver,
             requests: LeasingSender::Remote(request_sender),
             load: load_seen,
-            can_keep: false,
             can_share: false,
-            knows_second_keys: false,
         };
         let progress = Arc::new(Mutex::new(Vec::new()));
         let seen = Arc::clone(&progress);
-        let watcher = Box::new(move |progress| {
-            let line = match progress {
-                Progress::FellBack(_, reason) => reason.to_string(),
-                Progress::Sent(..) => "sent".to_owned(),
-                Progress::Alone => "alone".to_owned(),
+        let watcher = Events::new(move |event| {
+            let line = match event {
+                Event::FellBack { text, .. } => text.clone(),
+                Event::Sent(..) => "sent".to_owned(),
+                Event::Alone => "alone".to_owned(),
                 _ => return,
             };
             seen.lock().push(line);
         });
-        let driver = Driver::start_in_session(
-            store.clone(),
-            BuildSession { client },
-            Arc::clone(&engine) as Arc<dyn Engine>,
-            offload,
-            ForcePolicy::default(),
-            2,
-            watcher,
-        );
+        let driver = Driver::open(DriverParts {
+            node: Some(BuildSession { client }),
+            engine: Some(Arc::clone(&engine) as Arc<dyn Engine>),
+            own_part: offload.into(),
+            ..DriverParts::new(store.clone(), watcher, ForcePolicy::default(), 2)
+        });
         Self { _directory: directory, store, engine, driver, events, requests, load, progress }
     }
 

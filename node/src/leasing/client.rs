@@ -84,12 +84,8 @@ pub(crate) struct Client {
     pub(crate) requests: LeasingSender,
     /// Load of this machine by own builds.
     pub(crate) load: watch::Receiver<Load>,
-    /// False if the task does not know [`LeasingRequest::Outputs`].
-    pub(crate) can_keep: bool,
-    /// True if the task knows [`LeasingRequest::Share`], and the members that may get the driver's results.
+    /// True if the task knows the members that may get the driver's results, and so serves its shared keys.
     pub(crate) can_share: bool,
-    /// True if the task knows [`LeasingRequest::LookUpEither`].
-    pub(crate) knows_second_keys: bool,
 }
 
 /// Channel from a driver to a leasing task.
@@ -129,7 +125,7 @@ impl Client {
         let event_sender = Some(event_sender);
         let requests =
             LeasingSender::Local(LocalSender { id, guest, is_final: false, inbox, event_sender });
-        Self { events, requests, load, can_keep: true, can_share: false, knows_second_keys: false }
+        Self { events, requests, load, can_share: false }
     }
 
     /// Says that the driver cannot repeat a thunk that fails, so that the node has to confirm the failure.

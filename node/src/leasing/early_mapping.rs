@@ -1,4 +1,4 @@
-//! Guards against the workers with mapped paths of release 0.3.0.
+//! Removes the stored results of workers with mapped paths of release 0.3.0.
 //!
 //! They map only the functions of glibc, and only some of those about users, so any other program than a compiler or
 //! one of the binutils may succeed with a wrong result there.
@@ -6,11 +6,8 @@
 use std::path::Path;
 
 use mesh_protocol::limits;
-use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::sched::force::FailureClass;
-use mesh_protocol::thunk::{Isolation, Thunk};
-use mesh_protocol::wire::claim::{FromWorker, LeaseFailure, LeaseId, Open, Receipt, Timeline};
+use mesh_protocol::thunk::Thunk;
 use mesh_protocol::wire::copies::RunMark;
 use mesh_sandbox::query::has_queries;
 use mesh_store::{Store, StoreError};
@@ -24,33 +21,11 @@ const TOOLS: [&str; 9] = ["ar", "c++", "cc", "clang", "clang++", "g++", "gcc", "
 /// File in a home that has no doubtful results of such workers.
 const SWEPT: &str = "mapped-results-swept";
 
-/// Returns the name with which a later worker shows, in [`Open::holds`], that it is not one of those.
-pub(super) fn mark() -> ValueName {
-    ValueName::of(b"mesh claim: this worker maps each system call")
-}
-
-pub(super) fn is_used_by(open: &Open) -> bool {
-    open.capabilities.isolation == Isolation::Mapped && !open.holds.contains(&mark())
-}
-
 /// Returns true for a step of one of the [`TOOLS`], which may have a target and a version in its name.
-pub(super) fn can_run(thunk: &Thunk) -> bool {
+fn can_run(thunk: &Thunk) -> bool {
     let program = thunk.spec().function.executable.as_str();
     let tool = program.rsplit(['/', '-']).find(|it| it.parse::<f32>().is_err());
     thunk.spec().limits.only_outputs && tool.is_some_and(|it| TOOLS.contains(&it))
-}
-
-/// Returns the message with which such a worker should decline a lease.
-pub(super) fn refusal(lease: LeaseId) -> FromWorker {
-    let reason =
-        "a worker of mesh 0.3.0 with mapped paths builds only C and C++; upgrade it".to_owned();
-    let end = Err(LeaseFailure { class: FailureClass::NeedsSandbox, reason });
-    FromWorker::Receipt(Box::new(Receipt {
-        lease,
-        end,
-        objects: Vec::new(),
-        timeline: Timeline::default(),
-    }))
 }
 
 /// Revokes, once for a home, the results that such a worker may have spoilt. A result does not name its engine, so

@@ -301,9 +301,6 @@ impl LeasingLoop {
                 }
             }
             TaskResult::Own(lease, name, end) => self.on_own_ended(lease, name, *end),
-            TaskResult::Withheld(stream, lease) => {
-                self.on_worker(stream, super::early_mapping::refusal(lease))
-            }
             TaskResult::Volunteers(event) => self.on_volunteers(event),
             TaskResult::Waited(client, name) => self.on_waited(client, name),
             TaskResult::Copied(copy, missing) => self.lease(lease::Input::Copied(copy, missing)),

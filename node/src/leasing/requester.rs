@@ -21,7 +21,6 @@ use tokio::task::AbortHandle;
 use super::checks::{AuditOutcome, ReceiptResult};
 use super::client::{LeaseTimes, LeaseUpdate, LeasingEvent};
 use super::compose::{self, LeaseDraft};
-use super::early_mapping;
 use super::event_loop::LeasingLoop;
 use super::executor::{self, LocalResult, ThunkExecutor};
 use super::memo_writer::MemoWriter;
@@ -217,12 +216,6 @@ impl LeasingLoop {
 
     fn grant(&mut self, stream: StreamId, lease: LeaseId, name: ThunkName, thunk: Arc<Thunk>) {
         let Some(worker) = self.requester.workers.peer(stream) else { return };
-        if self.requester.workers.has_early_mapping(stream) && !early_mapping::can_run(&thunk) {
-            // As an event of its own, behind the other effects of this one.
-            let refused = || TaskResult::Withheld(stream, lease);
-            self.tasks.spawn(refused(), std::future::ready(refused()));
-            return;
-        }
         // A volunteer gets everything from this node, which alone knows what it may read.
         let sources = if self.is_of_volunteer(lease) {
             Vec::new()

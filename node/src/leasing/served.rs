@@ -8,7 +8,6 @@ use mesh_protocol::sched::lease::Input;
 use mesh_protocol::wire::admission::Grant;
 use mesh_protocol::wire::claim::Open;
 
-use super::early_mapping;
 use super::streams::{ClaimStreams, Outgoing, ToWorker};
 use crate::net::BoxStream;
 
@@ -23,8 +22,6 @@ pub(super) struct ServedStreams {
     /// Names and roles of the workers whose streams have not had their first message.
     grants: BTreeMap<StreamId, Box<Grant>>,
     worker_cores: BTreeMap<PeerId, (u32, u32)>,
-    /// Streams of the workers with [`early_mapping`].
-    early: BTreeSet<StreamId>,
     next_stream: u64,
     overflowed: Vec<StreamId>,
 }
@@ -53,10 +50,6 @@ impl ServedStreams {
 
     pub(super) fn on_opened(&mut self, stream: StreamId, peer: PeerId, open: Open) -> Input {
         self.worker_cores.insert(peer, (open.capabilities.cores, open.window.slots));
-        if early_mapping::is_used_by(&open) {
-            self.early.retain(|it| self.workers.contains_key(it));
-            self.early.insert(stream);
-        }
         match self.grants.remove(&stream) {
             Some(grant) => Input::OpenedBy(stream, grant, open),
             None => Input::Opened(stream, peer, open),
@@ -84,10 +77,6 @@ impl ServedStreams {
     pub(super) fn close(&mut self, stream: StreamId) {
         self.workers.remove(&stream);
         self.grants.remove(&stream);
-    }
-
-    pub(super) fn has_early_mapping(&self, stream: StreamId) -> bool {
-        self.early.contains(&stream)
     }
 
     pub(super) fn streams(&self) -> Vec<StreamId> {

@@ -113,7 +113,7 @@ impl ClaimStreams {
         let (read, mut write) = tokio::io::split(stream);
         // The trees of an offer leave room for the marks.
         const _: () = assert!(limits::OFFER_TREES + 4 <= limits::CLAIM_HOLDS);
-        open.holds.extend([keeper_mark(), super::early_mapping::mark()]);
+        open.holds.insert(keeper_mark());
         open.holds.extend((!self.runs_commands).then(no_commands_mark));
         send(&mut write, FromWorker::Open(open).encode()).await?;
         tokio::select! {

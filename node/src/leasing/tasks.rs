@@ -27,8 +27,6 @@ pub(super) enum TaskResult {
     Fetched(JobKey, Result<Arc<Thunk>, Failure>),
     Ran(JobKey, Box<JobResult>),
     Own(LeaseId, ThunkName, Box<LocalResult>),
-    /// A lease was not sent, because its worker has [`super::early_mapping`].
-    Withheld(StreamId, LeaseId),
     /// With true if the result describes a failure.
     OutputsFetched(LeaseId, ReceiptResult, bool),
     /// Results of recording the reductions of workers.

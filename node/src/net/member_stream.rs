@@ -23,10 +23,6 @@ impl MemberStream {
         Self { stream, _user: user }
     }
 
-    pub(super) fn version(&self) -> u8 {
-        self.stream.version
-    }
-
     /// Returns the stream for a protocol of the network itself.
     pub(super) fn into_routed(self) -> RoutedStream {
         self.stream

@@ -17,7 +17,6 @@ mod multiaddrs;
 mod probing;
 mod refusals;
 mod roster_dialogues;
-mod roster_exchange;
 mod routes;
 pub(crate) mod served_streams;
 mod streams;
@@ -57,13 +56,13 @@ pub enum Service {
     Submissions,
     /// Queries of a running job to its requester.
     Queries,
-    /// Variables of a submitted job, for its keepers. Release 0.1.0 does not have it.
+    /// Variables of a submitted job, for its keepers.
     Variables,
-    /// Forwarded transfers, under their released name ([`mesh_protocol::wire::forwarding`]). Release 0.1.0 does not have it.
+    /// Forwarded transfers, under their released name ([`mesh_protocol::wire::forwarding`]).
     Relay,
-    /// Reports for users who watch the pool ([`mesh_protocol::wire::activity`]). Release 0.1.0 does not have it.
+    /// Reports for users who watch the pool ([`mesh_protocol::wire::activity`]).
     Activity,
-    /// The standing of volunteers ([`mesh_protocol::wire::standing`]). Releases 0.1.0 and 0.2.0 do not have it.
+    /// The standing of volunteers ([`mesh_protocol::wire::standing`]).
     Standing,
     /// Copies of results, and look-ups that find them ([`mesh_protocol::wire::copies`]). Nor do they have this one.
     Copies,

@@ -14,11 +14,16 @@ use super::directory::SharedDirectory;
 use super::identity::Ed25519;
 use super::member_stream::MemberStream;
 use super::membership::now_s;
-use super::roster_exchange::RosterEvent;
 use crate::frame;
 
-/// First version of the roster stream with cards and differences.
-pub(super) const DIFFERENCES: u8 = 2;
+/// Message from a roster stream to the event loop.
+pub(super) enum RosterEvent {
+    Changed(mesh_protocol::overlay::roster::RosterChanges),
+    /// Sum of the fingerprints of a member's roster.
+    Total(PeerId, u64),
+    /// A member asks to release its connection. The reply is true to agree.
+    Release(PeerId, oneshot::Sender<bool>),
+}
 
 /// One roster stream to a member.
 pub(super) struct RosterStream {

@@ -137,16 +137,14 @@ impl Routes {
 #[derive(Debug)]
 pub(super) struct RoutedStream<S = Stream> {
     stream: S,
-    /// Version of its protocol, on which both ends have agreed.
-    pub(super) version: u8,
     tenant: Option<Tenant>,
     /// True if the last transfer was a read, so that a write begins a request.
     has_answer: bool,
 }
 
 impl<S> RoutedStream<S> {
-    pub(super) fn new((stream, version): (S, u8), tenant: Option<Tenant>) -> Self {
-        Self { stream, version, tenant, has_answer: false }
+    pub(super) fn new(stream: S, tenant: Option<Tenant>) -> Self {
+        Self { stream, tenant, has_answer: false }
     }
 
     fn record_transfer(&mut self, is_read: bool) {
@@ -245,7 +243,7 @@ mod tests {
             let mut routes = Routes::default();
             routes.add(peer, relayed, true);
             let tenant = routes.tenant(peer, relayed, tenancy);
-            let mut stream = RoutedStream::new((Cursor::new(vec![0; 64]), 1), tenant);
+            let mut stream = RoutedStream::new(Cursor::new(vec![0; 64]), tenant);
             stream.write_all(b"half").await.unwrap();
             routes.add(peer, direct, false);
             stream.write_all(b"rest").await.unwrap();

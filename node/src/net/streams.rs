@@ -3,10 +3,6 @@
 //! Goals: all streams opened in parallel arrive (`libp2p-stream` drops some); every request for a
 //! stream is answered; and nothing is kept for a peer that is gone. If incoming streams are not
 //! processed, the connection is no longer read, and TCP slows down the other end.
-//!
-//! The name of a protocol ends in its version. A node proposes the versions that it knows, the
-//! latest first, and the other end takes the first that it knows too. A protocol therefore changes
-//! by a new version, and nodes can be upgraded one at a time.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -55,16 +51,6 @@ impl Channel {
         matches!(self, Self::Service(_))
     }
 
-    /// Returns the latest version of its protocol. This node also knows all earlier ones.
-    pub(super) fn version(self) -> u8 {
-        match self {
-            Self::Roster => super::roster_dialogues::DIFFERENCES,
-            // The second version adds `KeeperRequest`.
-            Self::Service(Service::Submissions) => 2,
-            _ => 1,
-        }
-    }
-
     /// Returns the way in which the end that opened such a stream uses its connection.
     fn tenancy(self) -> Tenancy {
         match self {
@@ -99,7 +85,6 @@ const CHANNELS: [(Channel, &str); 15] = [
 #[derive(Clone, Debug)]
 pub(super) struct NamedChannel {
     channel: Channel,
-    version: u8,
     protocol: StreamProtocol,
 }
 
@@ -113,17 +98,15 @@ impl AsRef<str> for NamedChannel {
 type Names = Arc<[NamedChannel]>;
 
 fn names(mesh: MeshId) -> Names {
-    let versions = |(channel, name): (Channel, &'static str)| {
-        (1..=channel.version()).rev().filter_map(move |version| {
-            let protocol = StreamProtocol::try_from_owned(format!("/mesh/{mesh}/{name}/{version}"));
-            protocol.ok().map(|protocol| NamedChannel { channel, version, protocol })
-        })
+    let named = |(channel, name)| {
+        let protocol = StreamProtocol::try_from_owned(format!("/mesh/{mesh}/{name}/1"));
+        protocol.ok().map(|protocol| NamedChannel { channel, protocol })
     };
-    CHANNELS.into_iter().flat_map(versions).collect()
+    CHANNELS.into_iter().filter_map(named).collect()
 }
 
-/// A stream with its channel, and the version of its protocol.
-type Negotiated = (Channel, (Stream, u8));
+/// A stream with its channel.
+type Negotiated = (Channel, Stream);
 
 /// Negotiates one of these names. That is all that a new stream needs.
 #[derive(Clone, Debug)]
@@ -144,7 +127,7 @@ impl InboundUpgrade<Stream> for Upgrade {
     type Future = Ready<Result<Self::Output, !>>;
 
     fn upgrade_inbound(self, stream: Stream, name: NamedChannel) -> Self::Future {
-        ready(Ok((name.channel, (stream, name.version))))
+        ready(Ok((name.channel, stream)))
     }
 }
 
@@ -154,7 +137,7 @@ impl OutboundUpgrade<Stream> for Upgrade {
     type Future = Ready<Result<Self::Output, !>>;
 
     fn upgrade_outbound(self, stream: Stream, name: NamedChannel) -> Self::Future {
-        ready(Ok((name.channel, (stream, name.version))))
+        ready(Ok((name.channel, stream)))
     }
 }
 

@@ -50,8 +50,8 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::copies::{
-    COPIES_FILE, CopyCounts, Imports, STATISTICS_BYTES, STATISTICS_FILE, forget_runs,
-    forget_with_users, has_copies_of_others,
+    COPIES_FILE, CopyCounts, Imports, STATISTICS_BYTES, STATISTICS_FILE, forget_with_users,
+    has_copies_of_others,
 };
 pub use self::fetch::FetchedReduction;
 pub(crate) use self::known::Acceptance;

@@ -1,4 +1,4 @@
-//! Streams for messages about jobs: two to each member, and one for each request.
+//! Streams for messages about jobs: one to each member, and one for each request.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,57 +13,44 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::frame;
-use crate::net::swarm::SwarmHandle;
 use crate::net::{BoxStream, Network, NetworkError, Service};
 
 /// Maximum number of queued messages for one member or one job. Further ones are dropped.
 pub(super) const QUEUE_MAX: usize = 1024;
 
-/// Kind of the messages in a queue.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
-    Notes,
-    /// Messages that only the latest version of the protocol has.
-    News,
-}
-
 /// Encoded messages that wait for their streams.
-type Queues = BTreeMap<(PeerId, Kind), mpsc::Sender<Vec<u8>>>;
+type Queues = BTreeMap<PeerId, mpsc::Sender<Vec<u8>>>;
 
 /// Queues to other members; clones share them.
 #[derive(Clone)]
 pub(super) struct Links {
     network: Arc<dyn Network>,
-    swarm: SwarmHandle,
     queues: Arc<Mutex<Queues>>,
 }
 
 impl Links {
-    pub(super) fn new(network: Arc<dyn Network>, swarm: SwarmHandle) -> Self {
-        Self { network, swarm, queues: Arc::default() }
+    pub(super) fn new(network: Arc<dyn Network>) -> Self {
+        Self { network, queues: Arc::default() }
     }
 
     /// Sends a message without a guarantee.
     pub(super) fn send(&self, peer: PeerId, message: KeeperMessage) {
-        self.enqueue(peer, Kind::Notes, &message);
+        self.enqueue(peer, &message);
     }
 
-    /// Sends news without a guarantee. A member of release 0.2.0 does not receive them.
+    /// Sends news without a guarantee.
     pub(super) fn send_news(&self, peer: PeerId, id: SubmissionId, news: KeeperNews) {
-        self.enqueue(peer, Kind::News, &KeeperRequest::News(id, news));
+        self.enqueue(peer, &KeeperRequest::News(id, news));
     }
 
-    fn enqueue(&self, peer: PeerId, kind: Kind, message: &impl Message) {
+    fn enqueue(&self, peer: PeerId, message: &impl Message) {
         let mut queues = self.queues.lock();
         queues.retain(|_, queue| !queue.is_closed());
-        let queue = queues.entry((peer, kind)).or_insert_with(|| {
+        let queue = queues.entry(peer).or_insert_with(|| {
             let (queue, mut messages) = mpsc::channel(QUEUE_MAX);
-            let (network, swarm) = (Arc::clone(&self.network), self.swarm.clone());
+            let network = Arc::clone(&self.network);
             tokio::spawn(async move {
-                let opened = match kind {
-                    Kind::Notes => network.open(peer, Service::Submissions).await,
-                    Kind::News => swarm.open_latest(peer, Service::Submissions).await,
-                };
+                let opened = network.open(peer, Service::Submissions).await;
                 if let Err(error) = forward(opened, &mut messages).await {
                     tracing::debug!(%peer, %error, "cannot send messages about jobs");
                     // However many jobs there are, the member is dialled at most once per heartbeat.

@@ -60,7 +60,7 @@ use crate::transfer::{FetchError, Traffic, Transfers};
 /// Directory of the jobs in a home.
 pub const DIRECTORY: &str = "jobs";
 
-/// Reason for refusing a job that the node has. Earlier releases send the same text.
+/// Reason for refusing a job that the node has.
 const EXISTS: &str = "the job exists already";
 
 /// Error of a submitted job on this node.
@@ -160,7 +160,7 @@ impl Submissions {
     pub(crate) fn start(parts: SubmissionsParts) -> Result<Self, SubmissionError> {
         let saved = saved::load_all(&parts)?;
         let submissions = Self {
-            links: Links::new(Arc::clone(&parts.network), parts.swarm.clone()),
+            links: Links::new(Arc::clone(&parts.network)),
             parts: Arc::new(parts),
             served_streams: ServedStreams::new(
                 limits::SUBMISSIONS_PER_OWNER,

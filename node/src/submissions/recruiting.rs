@@ -12,8 +12,8 @@ use mesh_protocol::wire::submission::{Charter, KeeperReply, KeeperRequest, Submi
 use tokio::task::JoinSet;
 
 use super::{SubmissionError, Submissions, links, variables};
+use crate::net::Service;
 use crate::net::swarm::MemberInfo;
-use crate::net::{NetworkError, Service};
 
 /// Time in which a member has to describe itself. A slower one is asked last.
 const DESCRIBE_PATIENCE: Span = Span::from_s(2);
@@ -22,8 +22,6 @@ const DESCRIBE_PATIENCE: Span = Span::from_s(2);
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Merit {
     Silent,
-    /// It runs a release that cannot replace keepers.
-    Released,
     Described((bool, Option<u32>)),
 }
 
@@ -168,10 +166,7 @@ impl Submissions {
     }
 
     async fn merit_of(&self, peer: PeerId) -> Option<Merit> {
-        let mut stream = match self.parts.swarm.open_latest(peer, Service::Submissions).await {
-            Err(NetworkError::Refused(..)) => return Some(Merit::Released),
-            opened => opened.ok()?,
-        };
+        let mut stream = self.parts.network.open(peer, Service::Submissions).await.ok()?;
         links::write(&mut stream, &KeeperRequest::Describe).await.ok()?;
         match links::read(&mut stream, DESCRIBE_PATIENCE).await.ok()?? {
             KeeperReply::Steadiness(steadiness) => Some(Merit::Described(steadiness.rank())),

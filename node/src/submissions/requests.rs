@@ -11,7 +11,7 @@ use mesh_protocol::thunk::Isolation;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::submission::{
-    Charter, KeeperMessage, KeeperNote, KeeperReply, KeeperRequest, SubmissionId,
+    Charter, KeeperMessage, KeeperReply, KeeperRequest, SubmissionId,
 };
 
 use super::{
@@ -43,33 +43,13 @@ impl Submissions {
         while let Some(bytes) = frame::read(stream, limits::KEEPER_MESSAGE_BYTES, IDLE).await? {
             match bytes.starts_with(&KeeperRequest::FORMAT.magic) {
                 true => self.on_request(peer, links::decode(&bytes)?, stream).await?,
-                false => self.on_message(peer, links::decode(&bytes)?, stream).await?,
+                false => {
+                    let KeeperMessage(id, note) = links::decode(&bytes)?;
+                    self.deliver(peer, id, Mail::Note(note));
+                }
             }
         }
         Ok(())
-    }
-
-    async fn on_message(
-        &self,
-        peer: PeerId,
-        KeeperMessage(id, note): KeeperMessage,
-        stream: &mut BoxStream,
-    ) -> io::Result<()> {
-        let done = match note {
-            KeeperNote::Copy(least) => self.copy(peer, id, least).await,
-            // No object is fetched again, but the job may never have been copied.
-            KeeperNote::Keep(keepers) => self.accept(peer, peer, id).await.and_then(|variables| {
-                self.keep(id, Group { owner: peer, keepers }, None, Span::MAX)?;
-                self.hold(id, variables);
-                Ok(())
-            }),
-            note => {
-                self.deliver(peer, id, Mail::Note(note));
-                return Ok(());
-            }
-        };
-        let answer = KeeperNote::Answer(done.map_err(|error| error.to_string()));
-        links::write(stream, &KeeperMessage(id, answer)).await
     }
 
     async fn on_request(

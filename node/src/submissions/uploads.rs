@@ -3,27 +3,17 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::failover::Upload;
-use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
-use mesh_protocol::wire::submission::{
-    KeeperMessage, KeeperNote, KeeperReply, KeeperRequest, SubmissionId,
-};
+use mesh_protocol::wire::submission::{KeeperReply, KeeperRequest, SubmissionId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{EXISTS, Submissions, heartbeats, links};
+use super::{Submissions, heartbeats, links};
 use crate::net::{NetworkError, Service};
-
-/// Maximum number of requests to a member of release 0.2.0, which begins a large object anew each time.
-const RELEASED_ATTEMPTS: u32 = 10;
-
-/// Time without traffic after which such a member is asked again. It sends nothing while it works.
-const RELEASED_SILENCE: Span = Span::from_s(15);
 
 /// State of the upload of a job to one member.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -42,7 +32,6 @@ pub(super) struct Candidate {
     upload: Upload,
     /// Reason for the last interruption.
     reason: Option<String>,
-    pub(super) has_fetched_variables: bool,
 }
 
 pub(super) type Candidates = Arc<Mutex<BTreeMap<(SubmissionId, PeerId), Candidate>>>;
@@ -113,20 +102,17 @@ impl Asking<'_> {
     }
 
     async fn repeat(&self, request: &KeeperRequest) -> Result<(), String> {
-        let mut released_attempts = 0;
         loop {
-            match self.attempt(request, &mut released_attempts).await {
+            match self.attempt(request).await {
                 Ok(()) => return Ok(()),
-                Err(AttemptError::Interrupted(reason)) if released_attempts < RELEASED_ATTEMPTS => {
+                Err(AttemptError::Interrupted(reason)) => {
                     tracing::debug!(job = %self.id, peer = %self.peer, reason, "an upload is interrupted");
                     self.with(|it| {
                         it.upload.interrupt();
                         it.reason = Some(reason);
                     });
                 }
-                Err(AttemptError::Interrupted(reason) | AttemptError::Refused(reason)) => {
-                    return Err(reason);
-                }
+                Err(AttemptError::Refused(reason)) => return Err(reason),
             }
             tokio::time::sleep(limits::KEEPER_HEARTBEAT.into()).await;
         }
@@ -149,18 +135,9 @@ impl Asking<'_> {
         }
     }
 
-    async fn attempt(
-        &self,
-        request: &KeeperRequest,
-        released_attempts: &mut u32,
-    ) -> Result<(), AttemptError> {
-        let opened =
-            self.submissions.parts.swarm.open_latest(self.peer, Service::Submissions).await;
-        if let Err(NetworkError::Refused(..)) = opened {
-            *released_attempts += 1;
-            return self.attempt_released(request).await;
-        }
-        let mut stream = opened?;
+    async fn attempt(&self, request: &KeeperRequest) -> Result<(), AttemptError> {
+        let mut stream =
+            self.submissions.parts.network.open(self.peer, Service::Submissions).await?;
         links::write(&mut stream, request).await?;
         loop {
             match links::read(&mut stream, limits::LINK_PATIENCE).await? {
@@ -169,57 +146,6 @@ impl Asking<'_> {
                 Some(KeeperReply::Refused(reason)) => return Err(AttemptError::Refused(reason)),
                 Some(KeeperReply::Interrupted(it)) => return Err(AttemptError::Interrupted(it)),
                 Some(KeeperReply::Steadiness(_)) | None => return Err(unanswered()),
-            }
-        }
-    }
-
-    /// Asks a member of release 0.1.0 or 0.2.0, which takes jobs only from their owners.
-    async fn attempt_released(&self, request: &KeeperRequest) -> Result<(), AttemptError> {
-        let parts = &self.submissions.parts;
-        let too_old = |to: &str| Err(AttemptError::Refused(format!("its mesh is too old to {to}")));
-        let note = match request {
-            KeeperRequest::Copy(_, isolation) => KeeperNote::Copy(*isolation),
-            KeeperRequest::Keep(_, charter, _) if charter.lineup.keepers.contains(&self.peer) => {
-                KeeperNote::Keep(charter.lineup.keepers.clone())
-            }
-            _ => return too_old("replace a keeper"),
-        };
-        let lacks_variables = |is_copy: bool| {
-            is_copy
-                && parts.leasing.queries.held(self.id).is_some()
-                && !self.with(|it| it.has_fetched_variables)
-        };
-        let is_copy = matches!(note, KeeperNote::Copy(_));
-        let mut stream = parts.network.open(self.peer, Service::Submissions).await?;
-        links::write(&mut stream, &KeeperMessage(self.id, note)).await?;
-        let answer = tokio::select! {
-            answer = links::read(&mut stream, Span::MAX) => answer?,
-            () = self.count_sent_bytes() => None,
-        };
-        let Some(KeeperMessage(_, KeeperNote::Answer(answer))) = answer else {
-            return Err(unanswered());
-        };
-        match answer {
-            Ok(()) if lacks_variables(is_copy) => too_old("keep variables off its disk"),
-            // The answer to an earlier request was lost.
-            Err(reason) if reason == EXISTS => Ok(()),
-            Err(reason) if reason.starts_with("cannot fetch") => {
-                Err(AttemptError::Interrupted(reason))
-            }
-            answer => answer.map_err(AttemptError::Refused),
-        }
-    }
-
-    /// Counts the bytes that this node sends to the member, until there are none for a while.
-    async fn count_sent_bytes(&self) {
-        let sent = || self.submissions.traffic_with(self.peer).sent_bytes;
-        let (mut counted, mut last) = (sent(), tokio::time::Instant::now());
-        while last.elapsed() < Duration::from(RELEASED_SILENCE) {
-            tokio::time::sleep(limits::KEEPER_HEARTBEAT.into()).await;
-            let before = std::mem::replace(&mut counted, sent());
-            if counted > before {
-                last = tokio::time::Instant::now();
-                self.with(|it| it.upload.advance(counted - before));
             }
         }
     }

@@ -135,13 +135,12 @@ impl Submissions {
         let name = frame::read(stream, limits::KEEPER_MESSAGE_BYTES, limits::LINK_PATIENCE).await?;
         let name = String::from_utf8_lossy(&name.unwrap_or_default()).parse::<ValueName>();
         let id = SubmissionId(name.map_err(io::Error::other)?);
-        let is_asked =
-            self.candidates.lock().get_mut(&(id, peer)).map(|it| it.has_fetched_variables = true);
+        let is_asked = self.candidates.lock().contains_key(&(id, peer));
         let is_keeper = self
             .list()
             .iter()
             .any(|it| it.saved.id == id && it.saved.group.keepers.contains(&peer));
-        let held = self.parts.leasing.queries.held(id).filter(|_| is_asked.is_some() || is_keeper);
+        let held = self.parts.leasing.queries.held(id).filter(|_| is_asked || is_keeper);
         let held = held.ok_or_else(|| io::Error::other("it does not keep such a job"))?;
         let answer = JobVariables { commands: (*held).clone(), ..JobVariables::default() };
         frame::send(stream, &answer.encode().map_err(io::Error::other)?, limits::LINK_PATIENCE)

@@ -41,7 +41,6 @@ mod installed;
 mod large;
 mod outboards;
 mod peer_futures;
-mod released;
 mod room;
 mod serve;
 mod suspects;

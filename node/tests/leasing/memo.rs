@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
-use mesh_node::driver::Progress;
+use mesh_events::Event;
 use mesh_node::leasing::RecallCounts;
 use mesh_node::net::memory::MemoryMesh;
 use mesh_protocol::limits;
@@ -24,14 +24,14 @@ struct Counts {
     executed: usize,
 }
 
-fn watch(counts: &Arc<Mutex<Counts>>) -> impl FnMut(Progress) + Send + 'static {
+fn watch(counts: &Arc<Mutex<Counts>>) -> impl Fn(&Event) + Send + Sync + 'static {
     let counts = Arc::clone(counts);
     move |progress| {
         let mut counts = counts.lock();
         match progress {
-            Progress::Learned(_, by) => counts.fetched.push(by),
-            Progress::Event(ThunkEvent::Reused(_)) => counts.reused += 1,
-            Progress::Event(ThunkEvent::Executed(_)) => counts.executed += 1,
+            Event::Learned(_, by) => counts.fetched.push(*by),
+            Event::Graph(ThunkEvent::Reused(_)) => counts.reused += 1,
+            Event::Graph(ThunkEvent::Executed(_)) => counts.executed += 1,
             _ => {}
         }
     }

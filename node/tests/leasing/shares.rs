@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 
-use mesh_node::driver::Progress;
+use mesh_events::Event;
 use mesh_node::net::memory::MemoryMesh;
 use mesh_protocol::random::Random;
 use mesh_protocol::thunk::Input;
@@ -27,8 +27,8 @@ async fn without_own_slots_workers_run_everything_and_progress_is_reported() {
     let counts = Arc::new(Mutex::new((0, 0)));
     let counted = Arc::clone(&counts);
     let driver = requester.watched_driver(0, move |progress| match progress {
-        Progress::Started(..) => counted.lock().0 += 1,
-        Progress::Ended(_, Ok(outcome)) if outcome.usage.wall_time == Span::from_ms(50) => {
+        Event::Started(..) => counted.lock().0 += 1,
+        Event::Ended(_, Ok(outcome)) if outcome.usage.wall_time == Span::from_ms(50) => {
             counted.lock().1 += 1;
         }
         _ => {}

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
-use mesh_node::driver::{Driver, Progress};
+use mesh_events::{Event, Events};
+use mesh_node::driver::{Driver, DriverParts};
 use mesh_node::leasing::{Leasing, LeasingParts, Signer, Verifier};
 use mesh_node::net::memory::MemoryMesh;
 use mesh_node::net::{NetworkEvent, Service};
@@ -359,10 +360,13 @@ impl Node {
     pub(crate) fn watched_driver(
         &self,
         slots: u32,
-        watch: impl FnMut(Progress) + Send + 'static,
+        watch: impl Fn(&Event) + Send + Sync + 'static,
     ) -> Driver {
         let policy = ForcePolicy { keep_going: true, ..ForcePolicy::default() };
-        Driver::start_in_mesh(self.store.clone(), &self.leasing, policy, slots, Box::new(watch))
+        Driver::open(
+            DriverParts::new(self.store.clone(), Events::new(watch), policy, slots)
+                .within(&self.leasing),
+        )
     }
 
     pub(crate) fn put(&self, bytes: &[u8]) -> ValueName {

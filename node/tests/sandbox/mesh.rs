@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mesh_node::driver::Driver;
+use mesh_events::Events;
+use mesh_node::driver::{Driver, DriverParts};
 use mesh_node::leasing::{Leasing, LeasingParts, Signer, Verifier};
 use mesh_node::net::memory::MemoryMesh;
 use mesh_node::net::{NetworkEvent, Service};
@@ -178,7 +179,10 @@ fn thunks_run_on_other_members() {
 
 fn driver(world: &World, member: &Member) -> Driver {
     let policy = ForcePolicy::default();
-    Driver::start_in_mesh(world.store.clone(), &member.leasing, policy, 0, Box::new(|_| {}))
+    Driver::open(
+        DriverParts::new(world.store.clone(), Events::new(|_| ()), policy, 0)
+            .within(&member.leasing),
+    )
 }
 
 fn a_build_survives_the_death_of_a_worker() {

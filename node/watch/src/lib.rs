@@ -15,12 +15,9 @@ pub mod output_pump;
 pub mod packet;
 pub mod proc;
 pub mod process;
-mod released;
 pub mod streams;
 pub mod walk;
 
 pub use listener::*;
 pub use proc::idle_time;
 pub use process::Pid;
-#[doc(hidden)]
-pub use released::{output_relay, relayed_calls};

@@ -16,7 +16,6 @@ mod overlay;
 mod query;
 mod reach;
 mod records;
-mod released;
 mod sandbox;
 mod store;
 mod submission;
@@ -37,8 +36,6 @@ pub use self::overlay::*;
 pub use self::query::*;
 pub use self::reach::*;
 pub use self::records::*;
-#[doc(hidden)]
-pub use self::released::*;
 pub use self::sandbox::*;
 pub use self::store::*;
 pub use self::submission::*;

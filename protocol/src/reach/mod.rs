@@ -23,8 +23,6 @@ use std::collections::BTreeMap;
 use crate::limits;
 use crate::peer::PeerId;
 use crate::random::Random;
-#[doc(hidden)]
-pub use crate::released::reach::*;
 use crate::time::{Span, Time};
 
 /// First interval of the searches and inquiries. Rosters arrive within it.

@@ -39,6 +39,3 @@ pub mod sharing;
 mod simulation;
 pub mod speculation;
 pub mod twins;
-
-#[doc(hidden)]
-pub use crate::released::sched::*;

@@ -103,17 +103,6 @@ pub enum SharingLimit {
     LowMemory,
 }
 
-impl SharingLimit {
-    /// Returns the closest reason that a command of release 0.1.0 can decode.
-    pub fn released(self) -> Self {
-        match self {
-            Self::OutsideHours => Self::Paused,
-            Self::LowMemory => Self::InUse,
-            known => known,
-        }
-    }
-}
-
 /// Formats the reason for people.
 impl fmt::Display for SharingLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

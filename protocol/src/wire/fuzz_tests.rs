@@ -279,10 +279,7 @@ fn keeper_messages() -> impl Strategy<Value = KeeperMessage> {
         let vote = Vote { term, accepted: Some((term, result)), committed: None };
         KeeperNote::Status(Status { vote, role: Role::Leader }, ThunkCounts::default())
     });
-    let keep =
-        vec(any::<[u8; 32]>().prop_map(PeerId), 1..=limits::KEEPERS).prop_map(KeeperNote::Keep);
-    let refusal = ".{0,20}".prop_map(|reason| KeeperNote::Answer(Err(reason)));
-    (values(), prop_oneof![status, keep, refusal])
+    (values(), prop_oneof![status, Just(KeeperNote::Unknown)])
         .prop_map(|(id, note)| KeeperMessage(SubmissionId(id), note))
 }
 

@@ -22,9 +22,6 @@ pub mod summaries;
 pub mod transfer;
 pub mod upkeep;
 
-#[doc(hidden)]
-pub use crate::released::wire::*;
-
 #[cfg(test)]
 mod fuzz_tests;
 #[cfg(test)]

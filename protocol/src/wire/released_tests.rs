@@ -254,10 +254,6 @@ fn jobs(samples: &mut Samples) {
     let counts = ThunkCounts { finished: 5, left: 6 };
     let status = |role| KeeperNote::Status(Status { vote, role }, counts);
     let notes = [
-        KeeperNote::Copy(Isolation::Sandbox),
-        KeeperNote::Keep(vec![peer(1), peer(2)]),
-        KeeperNote::Answer(Ok(())),
-        KeeperNote::Answer(Err("why".to_owned())),
         status(Role::Leader),
         status(Role::Follower),
         status(Role::Candidate),

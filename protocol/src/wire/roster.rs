@@ -46,28 +46,7 @@ pub struct Profile {
     pub devices: Devices,
 }
 
-/// End of the version with which a node shows [`Isolation::Mapped`], because earlier releases cannot decode that.
-const MAPPED: &str = "+mapped";
-
 impl Profile {
-    /// Returns the form in which it is sent.
-    pub fn sent(self) -> Self {
-        match self.isolation {
-            Isolation::Mapped => {
-                Self { version: self.version + MAPPED, isolation: Isolation::Bare, ..self }
-            }
-            _ => self,
-        }
-    }
-
-    /// Returns the profile that has this form when it is sent.
-    pub fn received(self) -> Self {
-        match self.version.strip_suffix(MAPPED).map(str::to_owned) {
-            Some(version) => Self { version, isolation: Isolation::Mapped, ..self },
-            None => self,
-        }
-    }
-
     pub(super) fn keeps_rules(&self) -> bool {
         clean_name(&self.version) == self.version && are_valid_devices(&self.devices)
     }

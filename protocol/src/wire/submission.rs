@@ -6,8 +6,7 @@
 //!   keeper ◀─ Status, Finished, Unknown ─▶ keeper or owner                  may be lost
 //! ```
 //!
-//! Release 0.2.0 knows only these. Later members send a [`KeeperRequest`] instead of `Copy` and `Keep`, in the second
-//! version of the protocol. Its replies show progress, and any member that has the job can ask a further one to keep it.
+//! The first two are [`KeeperRequest`]s. Their replies show progress, and any member that has the job can ask a further one to keep it.
 //!
 //! Goal: the job continues without its owner, and has one result ([`crate::sched::failover`]). Non-goal: keepers
 //! that lie. Like any worker, a keeper can return a wrong result.
@@ -103,12 +102,6 @@ pub struct KeeperMessage(pub SubmissionId, pub KeeperNote);
 /// Content of a [`KeeperMessage`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum KeeperNote {
-    /// Request to fetch the job's graph with all inputs from the sender, who accepts no weaker isolation.
-    Copy(Isolation),
-    /// Request to be one of these keepers. The sender is the owner.
-    Keep(Vec<PeerId>),
-    /// Answer to a request, with the reason for a refusal.
-    Answer(Result<(), String>),
     /// State of the sender. Only a leader's counts matter.
     Status(Status, ThunkCounts),
     /// The leader has the result of this thunk, which the other keepers should copy.
@@ -120,13 +113,6 @@ pub enum KeeperNote {
 impl Message for KeeperMessage {
     const FORMAT: Format =
         Format { magic: *b"\x89MKEEPR\x02", bytes_max: limits::KEEPER_MESSAGE_BYTES };
-
-    fn check(&self) -> Result<(), CodecError> {
-        match &self.1 {
-            KeeperNote::Keep(keepers) => check_keepers(keepers),
-            _ => Ok(()),
-        }
-    }
 }
 
 /// The owner's rules for the keepers of a job, and the keepers at present.
@@ -176,7 +162,7 @@ pub struct KeeperNews {
 pub enum KeeperRequest {
     /// Request for the member's [`Steadiness`].
     Describe,
-    /// Like [`KeeperNote::Copy`].
+    /// Request to fetch the job's graph with all inputs from the sender, who accepts no weaker isolation.
     Copy(SubmissionId, Isolation),
     /// Request to copy a job from the sender, and to save it for at most this time. A member without a seat in the lineup
     /// is on standby.

@@ -19,6 +19,8 @@ mod membership;
 mod mesh;
 mod metrics;
 mod mixes;
+#[path = "../models/mod.rs"]
+mod models;
 mod node;
 mod overlay;
 mod placement;

@@ -1,6 +1,6 @@
 //! Five years of a membership. `MESH_TESTS_ROUNDS` sets the number of seeds, and `MESH_TESTS_SEED` the first one.
 
-use mesh_simulations::membership::{Plan, Report, run};
+use crate::models::membership::{Plan, Report, run};
 
 const FIVE_YEARS: Plan = Plan { members: 10, days: 5 * 365, step_days: 10 };
 const LARGER: Plan = Plan { members: 24, step_days: 7, ..FIVE_YEARS };

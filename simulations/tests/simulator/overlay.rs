@@ -1,8 +1,8 @@
 //! Views in large meshes.
 
+use crate::models::overlay::Overlay;
 use mesh_protocol::limits;
 use mesh_protocol::time::Span;
-use mesh_simulations::overlay::Overlay;
 
 fn minutes(count: u64) -> Span {
     Span::from_s(60 * count)

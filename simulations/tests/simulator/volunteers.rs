@@ -2,9 +2,9 @@
 
 #![allow(clippy::print_stdout)] // the figures are a result
 
+use crate::models::volunteers::public_ticket::{Maintainer, Volunteer};
+use crate::models::volunteers::{Pool, Tally};
 use mesh_protocol::random::Random;
-use mesh_simulations::volunteers::public_ticket::{Maintainer, Volunteer};
-use mesh_simulations::volunteers::{Pool, Tally};
 
 /// Five honest volunteers, each with its own ticket.
 const HONEST: Pool = Pool {

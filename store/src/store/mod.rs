@@ -337,10 +337,6 @@ impl Store {
         self.0.memo.is_forgotten(thunk)
     }
 
-    /// Has no effect, because no process keeps the memo in memory.
-    #[doc(hidden)]
-    pub fn find_only_recent(&self) {}
-
     /// Revokes the reduction of a thunk. A later one is valid again.
     pub fn forget(&self, thunk: ThunkName) -> Result<(), StoreError> {
         self.append(Kind::Forget, thunk.digest(), &[])

@@ -5,7 +5,6 @@ mod embedded;
 mod installations;
 pub(crate) mod layout;
 pub(crate) mod precompiled;
-pub(crate) mod projects;
 pub(crate) mod second_key;
 mod secrets;
 pub(crate) mod texts;

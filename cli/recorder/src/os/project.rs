@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use mesh_frontend::VERSION_CONTROL;
+use mesh_store::privacy::VERSION_CONTROL;
 
 /// Returns the root of the nearest version control above `start`, or else `start`, without symbolic
 /// links.

@@ -31,7 +31,7 @@ use crate::pass::failures::{FailedRuns, FoundErrors};
 use crate::project;
 use crate::slots::pace::Pace;
 use crate::step::CallKey;
-use crate::supervisor::{BuildOptions, FinishedStep, Offers};
+use crate::supervisor::{BuildOptions, FinishedStep};
 
 /// State that all passes of one build share.
 pub(crate) struct BuildContext {
@@ -109,7 +109,7 @@ impl BuildContext {
             rule: Arc::clone(&options.rule),
         };
         let reach = match options.resources.elsewhere {
-            _ if options.offers.is_none() || !options.resources.mesh => Reach::Here,
+            _ if !options.offers_watched_calls || !options.resources.mesh => Reach::Here,
             Offload::All => Reach::All,
             Offload::Rest | Offload::Only => Reach::Rest,
         };
@@ -123,7 +123,6 @@ impl BuildContext {
             // A single call is done sooner here.
             policy: OffloadPolicy { jobs: 1, reach, has_own_cores: true },
             directory: start,
-            observer: options.offers.clone().map(|Offers(observer)| observer),
             ..SessionOptions::new(home.to_owned(), Arc::clone(&options.rule), events.clone())
         };
         store.privacy().begin_build();

@@ -158,20 +158,6 @@ impl Details {
         Self::saved(membership, "the node of this machine is not running")
     }
 
-    /// Returns the details of a home whose node runs release 0.1.0, and has listed these members.
-    pub fn of_other_version(membership: &Membership, listed: &[MemberInfo]) -> Self {
-        let mut details = Self::saved(
-            membership,
-            "the node of this machine is older and knows no more; restart it",
-        );
-        let connected: BTreeSet<PeerId> =
-            listed.iter().filter(|it| it.is_connected).map(|it| it.peer).collect();
-        for member in details.members.iter_mut().filter(|it| connected.contains(&it.peer)) {
-            (member.presence, member.reason) = (Presence::Connected, None);
-        }
-        details
-    }
-
     fn saved(membership: &Membership, why: &str) -> Self {
         let now_s = now_s();
         let away = |(_, it)| MemberDetails::new(it, Presence::Away, Some(why.to_owned()), now_s);
@@ -232,8 +218,7 @@ fn expiry_of_others(membership: &Membership, now_s: u64) -> Option<String> {
         others => format!(", and `mesh peers` shows {others} more"),
     };
     Some(format!(
-        "the certificate of {} expires in {}{more}; a member renews it when it meets an admin, \
-         unless one of them still runs mesh 0.1.0",
+        "the certificate of {} expires in {}{more}; a member renews it when it meets an admin",
         first.name(),
         rough(first.certificate.expires_s() - now_s)
     ))
@@ -245,7 +230,7 @@ impl SwarmLoop {
         let members = membership.members().map(|(peer, member)| MemberInfo {
             is_connected: self.net.is_connected(peer),
             round_trip: self.net.round_trip(peer),
-            profile: self.net.profile_of(peer, &self.directory).map(Profile::received),
+            profile: self.net.profile_of(peer, &self.directory),
             incompatibility: self.net.dialler.incompatibility(peer),
             ..MemberInfo::disconnected(peer, member)
         });

@@ -35,7 +35,7 @@ impl Gossip {
     pub(super) fn new(directory: SharedDirectory, profile: Option<Profile>) -> Self {
         Self {
             directory,
-            profile: profile.map(Profile::sent),
+            profile,
             is_unannounced: false,
             last_offer: None,
             last_public_offer: None,
@@ -69,18 +69,18 @@ impl Gossip {
         self.last_public_offer = Some(offer);
     }
 
-    /// Gossips a message. An offer travels with the card, and also alone while a node of release 0.1.0 may need that.
+    /// Gossips a message. An offer travels with the card, and also alone while a member has not shown a card.
     pub(super) fn publish(
         &mut self,
         net: &mut Connections,
         topic: Topic,
         message: Vec<u8>,
-        has_old_neighbour: bool,
+        has_new_neighbour: bool,
     ) {
         if topic == Topic::Offers {
             self.last_offer = Some(message.clone());
             self.announce(net, Some(message.clone()));
-            if !has_old_neighbour
+            if !has_new_neighbour
                 && !self.directory.locked(|registry, it| it.has_cardless_member(registry, now_s()))
             {
                 return;

@@ -361,16 +361,6 @@ pub async fn say_farewell(membership: Membership) -> Result<usize, StartError> {
 }
 
 impl SwarmHandle {
-    /// Like [`Network::open`], but a member that lacks the latest version of the protocol refuses.
-    pub(crate) async fn open_latest(
-        &self,
-        peer: PeerId,
-        service: Service,
-    ) -> Result<BoxStream, NetworkError> {
-        let version = super::streams::Channel::Service(service).version();
-        self.network.open_stream(peer, service, version).await
-    }
-
     /// Returns the id of this node.
     pub fn own(&self) -> PeerId {
         self.membership.lock().own()
@@ -656,22 +646,16 @@ struct SwarmNetwork {
 }
 
 impl SwarmNetwork {
-    /// Opens a stream whose protocol has at least this version.
-    async fn open_stream(
-        &self,
-        peer: PeerId,
-        service: Service,
-        version: u8,
-    ) -> Result<BoxStream, NetworkError> {
+    async fn open_stream(&self, peer: PeerId, service: Service) -> Result<BoxStream, NetworkError> {
         let (reply, answer) = oneshot::channel();
         let command = Command::Open { peer, service, reply };
         self.commands.send(command).await.map_err(|_| NetworkError::Closed)?;
         // Dialling, admission and negotiation have their own deadlines. This one is for their sum.
         let answer = tokio::time::timeout(self.patience.saturating_mul(3).into(), answer).await;
         match answer.map_err(|_| NetworkError::TimedOut(peer))? {
-            Ok(Ok(stream)) if stream.version() >= version => Ok(Box::new(stream)),
+            Ok(Ok(stream)) => Ok(Box::new(stream)),
             Ok(Err(OpenError::TimedOut)) => Err(NetworkError::TimedOut(peer)),
-            Ok(Ok(_) | Err(OpenError::Refused)) => Err(NetworkError::Refused(peer, service)),
+            Ok(Err(OpenError::Refused)) => Err(NetworkError::Refused(peer, service)),
             Ok(Err(OpenError::Gone)) => Err(NetworkError::Unreachable(peer)),
             Err(_) if self.commands.is_closed() => Err(NetworkError::Closed),
             Err(_) => Err(NetworkError::Unreachable(peer)),
@@ -685,7 +669,7 @@ impl Network for SwarmNetwork {
     }
 
     fn open(&self, peer: PeerId, service: Service) -> OpenFuture<'_> {
-        Box::pin(self.open_stream(peer, service, 1))
+        Box::pin(self.open_stream(peer, service))
     }
 
     fn publish(&self, topic: Topic, message: Vec<u8>) {

@@ -16,9 +16,7 @@ use super::connections::Connections;
 use crate::net::directory::SharedDirectory;
 use crate::net::member_stream::MemberStream;
 use crate::net::membership::now_s;
-use crate::net::roster_dialogues::{DIFFERENCES, RosterStream};
-use crate::net::roster_exchange;
-use crate::net::roster_exchange::RosterEvent;
+use crate::net::roster_dialogues::{RosterEvent, RosterStream};
 use crate::net::streams::{Channel, OpenRequest};
 
 /// Maximum time for a former member to receive its revocation. Its connection is closed afterwards.
@@ -104,22 +102,16 @@ impl Rosters {
         Some(result)
     }
 
-    /// Sends a member this node's card and the total of its roster. A node of release 0.1.0 gets the whole roster.
+    /// Sends a member this node's card and the total of its roster.
     pub(super) fn introduce(
         &mut self,
         net: &mut Connections,
         peer: PeerId,
         note: Option<RosterNote>,
-        addresses: Vec<String>,
     ) {
         let opened = self.open_dialogue(net, peer);
         let greeting = async move {
             let dialogue = opened.await?;
-            if dialogue.stream.version() < DIFFERENCES {
-                let roster = dialogue.directory.membership.lock().roster(addresses, now_s());
-                return roster_exchange::send_roster(dialogue.stream, Roster { note, ..roster })
-                    .await;
-            }
             let messages =
                 dialogue.directory.locked(|registry, it| it.introduction(registry, note, now_s()));
             dialogue.push(messages).await
@@ -141,20 +133,15 @@ impl Rosters {
 
     /// Serves a stream that a member has opened. A dropped stream is reset.
     pub(super) fn serve(&mut self, peer: PeerId, stream: MemberStream) {
-        let has_differences = stream.version() >= DIFFERENCES;
-        if !self.exchange.accept(peer, has_differences) {
+        if !self.exchange.accept(peer) {
             return;
         }
         let directory = self.directory.clone();
         let events = self.sender.clone();
         self.tasks.spawn(async move {
-            let received = if has_differences {
-                in_time(RosterStream { stream, peer, directory, events }.run(Dialogue::serve(peer)))
-                    .await
-            } else {
-                in_time(roster_exchange::receive_roster(stream, peer, &directory, &events)).await
-            };
-            if received.is_none() {
+            let served =
+                RosterStream { stream, peer, directory, events }.run(Dialogue::serve(peer));
+            if in_time(served).await.is_none() {
                 tracing::debug!("the roster of {peer} was incomplete or malformed");
             }
             RosterResult::Input(roster::Input::Served(peer))
@@ -225,17 +212,11 @@ impl Rosters {
         roster: Roster,
     ) -> impl Future<Output = bool> + use<> {
         let opened = self.open_dialogue(net, peer);
-        let delivery = async move {
-            let dialogue = opened.await?;
-            match dialogue.stream.version() {
-                DIFFERENCES.. => dialogue.push(roster::messages(&roster, &[])).await,
-                _ => roster_exchange::send_roster(dialogue.stream, roster).await,
-            }
-        };
+        let delivery = async move { opened.await?.push(roster::messages(&roster, &[])).await };
         async move { in_time(delivery).await.is_some() }
     }
 
-    /// Opens a roster stream of the latest version that the member knows.
+    /// Opens a roster stream.
     fn open_dialogue(
         &mut self,
         net: &mut Connections,

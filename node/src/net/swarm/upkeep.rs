@@ -125,7 +125,6 @@ impl Upkeep {
                 Ok(UpkeepReply::Renewed(renewed)) => Ok(renewed),
                 Ok(UpkeepReply::Declined(declined)) => Err(Cause::Declined(declined)),
                 Ok(UpkeepReply::Greeting(_)) => Err(Cause::Invalid),
-                Err(error) if error.kind() == io::ErrorKind::Unsupported => Err(Cause::Unsupported),
                 Err(error) => Err(Cause::Silent(error.to_string())),
             };
             UpkeepResult::Renewal(admin, answer)
@@ -202,7 +201,6 @@ impl Upkeep {
         within_patience(async move {
             let mut stream = match answer.await {
                 Ok(Ok(stream)) => stream,
-                Ok(Err(OpenError::Refused)) => return Err(io::ErrorKind::Unsupported.into()),
                 _ => return Err(io::ErrorKind::ConnectionAborted.into()),
             };
             send(&mut stream, &request).await?;

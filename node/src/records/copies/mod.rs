@@ -43,7 +43,7 @@ use tokio::time::Instant;
 
 pub use self::cache_use::{STATISTICS_BYTES, STATISTICS_FILE};
 pub(crate) use self::sender::serve;
-pub use self::withdrawals::{Imports, forget_runs, forget_with_users};
+pub use self::withdrawals::{Imports, forget_with_users};
 use super::client::RecordsClient;
 use super::own_records::has;
 use super::{Acceptance, Known, Records, RecordsState};

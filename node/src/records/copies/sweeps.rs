@@ -181,25 +181,8 @@ async fn kept_by(copies: &Copies, peer: PeerId, ids: &[CopyId]) -> io::Result<Ve
     let mut all = Vec::new();
     for some in ids.chunks(limits::BRIEF_IDS) {
         let request = SummaryRequest::Have(some.iter().map(CopyId::brief).collect());
-        match copies.client.ask::<SummaryResponse>(peer, &request, CHECK_PATIENCE).await {
-            Ok(response) => all.extend(response.answers(some.len()).ok_or_else(unfit)?),
-            Err(error) if error.kind() == io::ErrorKind::TimedOut => return Err(error),
-            // Release 0.3.0 closes the stream.
-            Err(_) => {
-                for few in some.chunks(limits::COPIES_BATCH) {
-                    match copies
-                        .client
-                        .ask(peer, &CopyRequest::Check(few.to_vec()), CHECK_PATIENCE)
-                        .await?
-                    {
-                        CopyResponse::Kept(answers) if answers.len() == few.len() => {
-                            all.extend(answers)
-                        }
-                        _ => return Err(unfit()),
-                    }
-                }
-            }
-        }
+        let response: SummaryResponse = copies.client.ask(peer, &request, CHECK_PATIENCE).await?;
+        all.extend(response.answers(some.len()).ok_or_else(unfit)?);
     }
     Ok(all)
 }

@@ -6,7 +6,6 @@ use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::wire::admission::Cohort;
-use mesh_protocol::wire::copies::RunMark;
 use mesh_store::{Builder, Store, StoreError, Topic, Withdrawals, files};
 
 use crate::leasing::peer_of;
@@ -15,14 +14,6 @@ use crate::net::swarm::SwarmHandle;
 
 /// File in a store with the hash of the revocations whose results are gone from it.
 const SWEPT: &str = "revocations";
-
-/// Revokes the results of these runs in a memo, under all their names.
-pub fn forget_runs(store: &Store, runs: &BTreeSet<RunMark>) -> Result<(), StoreError> {
-    for run in runs {
-        Topic::Run(*run).thunks_in(store)?.into_iter().try_for_each(|thunk| store.forget(thunk))?;
-    }
-    Ok(())
-}
 
 /// Revokes the results of these thunks, and of all that name their outputs. Returns their number.
 pub fn forget_with_users(store: &Store, thunks: Vec<ThunkName>) -> Result<usize, StoreError> {

@@ -19,9 +19,6 @@ use std::sync::LazyLock;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
-pub use crate::released::relay;
-
 /// Instruction that loads a word of the `seccomp_data`.
 pub const LOAD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;
 /// Instruction that ends a filter with an action.

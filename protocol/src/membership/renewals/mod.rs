@@ -34,9 +34,6 @@ pub enum Cause {
     /// The answer belongs to another request.
     #[error("it sent an invalid answer")]
     Invalid,
-    /// The admin does not have the protocol.
-    #[error("it runs mesh 0.1.0, which renews no certificates; upgrade mesh there")]
-    Unsupported,
     /// The stream failed, as the driver describes.
     #[error("it did not answer: {0}")]
     Silent(String),

@@ -86,7 +86,7 @@ fn one_working_admin_among_absent_and_old_ones_renews_the_certificate_once() {
                             .then(|| working.renew(bench.node.own(), &request, day(100)).unwrap());
                         inputs.push_back(Input::Answer(
                             admin,
-                            renewed.map(Box::new).ok_or(Cause::Unsupported),
+                            renewed.map(Box::new).ok_or(Cause::Invalid),
                         ));
                     }
                     Effect::Announce => announcements += 1,

@@ -109,7 +109,7 @@ impl Directory {
         self.others.retain(|peer| registry.member(peer).is_some());
     }
 
-    /// Returns true if a member without a card may be running: a node of release 0.1.0.
+    /// Returns true if a member without a card may be running.
     pub fn has_cardless_member(&self, registry: &Registry<impl SigningKey>, now_s: u64) -> bool {
         let is_recent = |member: &Member| now_s.saturating_sub(member.seen_s) < CARDLESS_SEEN_S;
         registry.members().any(|(peer, member)| is_recent(member) && self.others.of(peer).is_none())

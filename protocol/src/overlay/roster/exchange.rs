@@ -64,7 +64,7 @@ pub enum Effect {
 /// State machine for the rosters that one node sends and pulls.
 #[derive(Debug, Default)]
 pub struct Exchange {
-    /// Connected members. True once one has shown that it knows cards and differences; release 0.1.0 does not.
+    /// Connected members. True once one has opened a stream, and so knows this node.
     neighbours: BTreeMap<PeerId, bool>,
     /// Totals of the neighbours whose rosters may have entries that this node lacks.
     totals: BTreeMap<PeerId, u64>,
@@ -114,7 +114,7 @@ impl Exchange {
             Input::Removals => effects.extend(self.neighbours.keys().copied().map(Effect::PassOn)),
             Input::Convictions => {
                 self.has_silent_news = false;
-                effects.extend(self.upgraded().map(Effect::Introduce));
+                effects.extend(self.introduced().map(Effect::Introduce));
             }
             Input::OwnCard => {
                 effects.extend(self.neighbours.keys().copied().map(Effect::Introduce))
@@ -131,35 +131,35 @@ impl Exchange {
     }
 
     /// Returns true if this node serves a new stream of a member. [`Input::Served`] must follow then.
-    pub fn accept(&mut self, peer: PeerId, has_differences: bool) -> bool {
+    pub fn accept(&mut self, peer: PeerId) -> bool {
         let count = self.served.entry(peer).or_default();
         if *count >= limits::ROSTERS_PER_PEER {
             return false;
         }
         *count += 1;
-        self.neighbours.entry(peer).and_modify(|it| *it = has_differences);
+        self.neighbours.entry(peer).and_modify(|it| *it = true);
         true
     }
 
-    /// Returns true if a neighbour is known to run a later release than 0.1.0.
-    pub fn is_upgraded(&self, peer: PeerId) -> bool {
+    /// Returns true if a neighbour has introduced itself.
+    pub fn is_introduced(&self, peer: PeerId) -> bool {
         self.neighbours.get(&peer) == Some(&true)
     }
 
-    /// Returns true if a neighbour may run release 0.1.0.
-    pub fn has_old_neighbour(&self) -> bool {
-        self.neighbours.values().any(|is_upgraded| !is_upgraded)
+    /// Returns true if a neighbour has yet to introduce itself.
+    pub fn has_new_neighbour(&self) -> bool {
+        self.neighbours.values().any(|is_introduced| !is_introduced)
     }
 
-    fn upgraded(&self) -> impl Iterator<Item = PeerId> {
-        self.neighbours.iter().filter(|(_, is_upgraded)| **is_upgraded).map(|(peer, _)| *peer)
+    fn introduced(&self) -> impl Iterator<Item = PeerId> {
+        self.neighbours.iter().filter(|(_, is_introduced)| **is_introduced).map(|(peer, _)| *peer)
     }
 
     fn on_tick(&mut self, roster: &impl OwnRoster, effects: &mut Vec<Effect>) {
         let mut due = std::mem::take(&mut self.retries);
         due.retain(|peer| self.neighbours.contains_key(peer));
         if std::mem::take(&mut self.has_silent_news) {
-            due.extend(self.upgraded());
+            due.extend(self.introduced());
         }
         if std::mem::take(&mut self.has_news_for_volunteers) {
             due.extend(self.neighbours.keys().filter(|peer| roster.is_volunteer(**peer)));

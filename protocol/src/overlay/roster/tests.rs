@@ -147,7 +147,7 @@ fn pulls_are_bounded_and_a_total_that_has_become_equal_causes_none() {
 fn a_tick_serves_retries_volunteers_and_silent_news_once() {
     let node = &mut mesh(&[Roles::VOLUNTEER])[0];
     (1..=4).for_each(|it| node.send(Input::Connected(peer(it))));
-    assert!(node.exchange.accept(peer(2), true) && node.exchange.accept(peer(4), false));
+    assert!(node.exchange.accept(peer(2)));
     node.send(Input::News(&[peer(9)]));
     [2, 3, 8].into_iter().for_each(|it| node.send(Input::Undelivered(peer(it))));
     assert_eq!(node.effects_of(Input::Tick), [1, 2, 3].map(peer).map(Effect::Introduce));
@@ -158,12 +158,9 @@ fn a_tick_serves_retries_volunteers_and_silent_news_once() {
 #[test]
 fn the_streams_of_each_member_are_bounded() {
     let node = &mut mesh(&[])[0];
-    assert_eq!(
-        (0..99).filter(|_| node.exchange.accept(peer(1), true)).count(),
-        limits::ROSTERS_PER_PEER
-    );
+    assert_eq!((0..99).filter(|_| node.exchange.accept(peer(1))).count(), limits::ROSTERS_PER_PEER);
     node.send(Input::Served(peer(1)));
-    assert_eq!([1, 1, 2].map(|it| node.exchange.accept(peer(it), true)), [true, false, true]);
+    assert_eq!([1, 1, 2].map(|it| node.exchange.accept(peer(it))), [true, false, true]);
 }
 
 #[test]

@@ -31,8 +31,6 @@ mod ticket;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-#[doc(hidden)]
-pub use crate::released::admission::*;
 pub use certificate::{
     Certificate, Cohort, Farewell, Grant, MeshId, Revocation, Roles, Signature, SignedGrant,
     UnknownRole, Verifier, clean_name,

@@ -172,7 +172,7 @@ impl SwarmLoop {
     }
 }
 
-/// Returns true if even an idle connection must stay. A node of release 0.1.0 would dial again at once.
+/// Returns true if even an idle connection must stay.
 fn is_pinned(rosters: &Rosters, reach: &ReachState, peer: PeerId) -> bool {
-    !rosters.exchange().is_upgraded(peer) || reach.is_pinned(peer)
+    !rosters.exchange().is_introduced(peer) || reach.is_pinned(peer)
 }

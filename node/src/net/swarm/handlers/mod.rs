@@ -36,8 +36,8 @@ impl SwarmLoop {
             }
             Command::Publish(Topic::PublicOffers, offer) => self.offer_to_volunteers(offer),
             Command::Publish(topic, message) => {
-                let has_old_neighbour = self.rosters.exchange().has_old_neighbour();
-                self.gossip.publish(&mut self.net, topic, message, has_old_neighbour);
+                let has_new_neighbour = self.rosters.exchange().has_new_neighbour();
+                self.gossip.publish(&mut self.net, topic, message, has_new_neighbour);
             }
             Command::Revoked(revocation) => self.on_own_revocation(*revocation),
             Command::Convicted => self.on_convictions(),

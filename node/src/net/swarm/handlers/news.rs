@@ -7,7 +7,7 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::roster::{Roster, RosterNote};
 
-use crate::net::roster_exchange::RosterEvent;
+use crate::net::roster_dialogues::RosterEvent;
 use crate::net::swarm::event_loop::SwarmLoop;
 use crate::net::swarm::gossip::Heard;
 use crate::net::swarm::rosters::RosterResult;
@@ -29,8 +29,7 @@ impl SwarmLoop {
                 roster::Effect::Introduce(peer) => {
                     self.update_card(false);
                     let note = self.gossip.introduction_for(&self.net, peer);
-                    let addresses = self.reach.own_addresses(&self.net);
-                    self.rosters.introduce(&mut self.net, peer, note, addresses);
+                    self.rosters.introduce(&mut self.net, peer, note);
                 }
                 roster::Effect::Pull(peer) => self.rosters.pull(&mut self.net, peer),
                 roster::Effect::PassOn(peer) => {

@@ -12,13 +12,6 @@
 //! Time advances in steps of days. Addresses, gossip and the duration of messages are not modelled: in each step, a node
 //! meets one listed member and one absent one. The machines of real nodes decide what they exchange, which admins they
 //! dial, and when they ask for a renewal.
-//!
-//! ```
-//! use mesh_simulations::membership::{Plan, run};
-//!
-//! let report = run(&Plan { members: 4, days: 120, step_days: 10 }, 1);
-//! assert_eq!(report.violations, [""; 0]);
-//! ```
 
 mod events;
 mod meeting;
