@@ -325,7 +325,7 @@ impl Recorder {
                 self.manifests.changed_by(&self.store, lookup.keys.whole)
             })?;
             manifest.observed.facts.extend(declarations.has_command.then_some(Fact::Declared));
-            self.manifests.add(&self.store, lookup.keys.whole, &mut manifest).ok()?;
+            self.manifests.adopt(&self.store, lookup.keys.whole, &mut manifest).ok()?;
             Some((manifest, Source::Team(member)))
         };
         let found = found.map(|manifest| (manifest, Source::Memo)).or_else(of_team);
@@ -360,8 +360,9 @@ impl Recorder {
         }))
     }
 
-    /// Removes the results of a command that a member has withdrawn.
+    /// Removes the results of a command that a member has withdrawn, or that may be those of a revoked one.
     fn follow_withdrawal(&self, lookup: &Lookup<'_>) -> Result<(), BuildError> {
+        self.manifests.follow_revocations(&self.store, lookup.keys.whole)?;
         let at_s = lookup.shared().map_or(Ok(None), SharedCommand::withdrawn_at)?;
         self.manifests.follow_withdrawal(&self.store, lookup.keys.whole, at_s)
     }

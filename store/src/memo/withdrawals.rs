@@ -16,6 +16,9 @@ use crate::store::error::StoreError;
 use crate::store::layout::digest_of_entry;
 use crate::{Topic, sys};
 
+/// File in a store with the hash of the revocations whose results are gone from it.
+pub const SWEPT_REVOCATIONS: &str = "revocations";
+
 /// The latest withdrawals, with their times in seconds since 1970.
 #[derive(Clone, Debug, Default)]
 pub struct Withdrawals(BTreeMap<RunMark, u64>);

@@ -66,6 +66,17 @@ fn the_result_of_a_watched_command_goes_from_all_members() {
 }
 
 #[test]
+fn a_revocation_removes_the_result_of_a_command_that_a_member_has_used() {
+    let scene = Scene::new(idle_members(3), "[team]\nproject = \"p\"\n");
+    let (kept, first) = (scene.draw(0, "--env A=1"), scene.draw(2, ""));
+    wait_until_copied(scene.members.home(2));
+    assert_eq!([scene.draw(1, "--env A=1"), scene.draw(1, "")], [&*kept, &*first]);
+    scene.members.home(0).ok(["revoke", "n2"]);
+    wait_until("the revocation", || scene.draw(1, "") != first);
+    assert_eq!(scene.draw(1, "--env A=1"), kept);
+}
+
+#[test]
 fn a_new_run_withdraws_a_result_that_its_machine_never_had() {
     let scene = Scene::new(idle_members(2), "");
     let first = scene.draw(0, IN_SANDBOX);

@@ -160,6 +160,32 @@ impl Manifests {
         Ok(())
     }
 
+    /// Makes the result of another member the latest one of a command, until the next revocation.
+    pub(crate) fn adopt(
+        &self,
+        store: &Store,
+        command: Digest,
+        manifest: &mut Manifest,
+    ) -> Result<(), BuildError> {
+        store.set_results(key_of("adopted", command), &[store.put_bytes(&revocations(store))?])?;
+        self.add(store, command, manifest)
+    }
+
+    /// Removes the results of a command if one is from another member, and a member was revoked since. The team then
+    /// provides those that still count.
+    pub(crate) fn follow_revocations(
+        &self,
+        store: &Store,
+        command: Digest,
+    ) -> Result<(), BuildError> {
+        let key = key_of("adopted", command);
+        if store.results(key).iter().any(|known| *known != Digest::of(&revocations(store))) {
+            self.forget(store, command)?;
+            store.set_results(key, &[store.put_bytes(&revocations(store))?])?;
+        }
+        Ok(())
+    }
+
     /// Removes the results of a command and of its thunks, and returns the number of its own.
     pub(crate) fn forget(&self, store: &Store, command: Digest) -> Result<usize, BuildError> {
         Self::thunks(store, command)
@@ -180,6 +206,11 @@ impl Manifests {
         let bytes = files::read(&path, NAMES.bytes_max).unwrap_or_default();
         codec::decode(NAMES, &bytes).unwrap_or_default()
     }
+}
+
+/// Returns bytes that change with each revocation that the node of a store has learned.
+fn revocations(store: &Store) -> Vec<u8> {
+    files::read(&store.root().join(mesh_store::SWEPT_REVOCATIONS), 64).unwrap_or_default()
 }
 
 /// Returns the key of another list that belongs to a command.

@@ -11,7 +11,7 @@ use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::copies::{Checked, Repair, Replicator};
 use mesh_protocol::time::Time;
-use mesh_protocol::wire::copies::{Attestation, CopyId, CopyRequest, CopyResponse};
+use mesh_protocol::wire::copies::{Attestation, CopyId};
 use mesh_protocol::wire::summaries::{Day, Summary, SummaryRequest, SummaryResponse, day_of};
 use mesh_store::{Store, files};
 use tokio::task::spawn_blocking;

@@ -6,14 +6,11 @@ use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::wire::admission::Cohort;
-use mesh_store::{Builder, Store, StoreError, Topic, Withdrawals, files};
+use mesh_store::{Builder, SWEPT_REVOCATIONS, Store, StoreError, Topic, Withdrawals, files};
 
 use crate::leasing::peer_of;
 use crate::net::membership::Membership;
 use crate::net::swarm::SwarmHandle;
-
-/// File in a store with the hash of the revocations whose results are gone from it.
-const SWEPT: &str = "revocations";
 
 /// Revokes the results of these thunks, and of all that name their outputs. Returns their number.
 pub fn forget_with_users(store: &Store, thunks: Vec<ThunkName>) -> Result<usize, StoreError> {
@@ -61,7 +58,7 @@ impl Imports {
     /// know more.
     pub fn begin(store: &Store, member: Option<&Membership>) -> Result<Self, StoreError> {
         // It is usually missing.
-        let _ = std::fs::remove_file(store.root().join(SWEPT));
+        let _ = std::fs::remove_file(store.root().join(SWEPT_REVOCATIONS));
         let revoked = member.into_iter().flat_map(|it| it.revocations()).map(|it| it.peer);
         Ok(Self { revoked: revoked.collect(), withdrawals: store.copies().withdrawals()? })
     }
@@ -76,7 +73,7 @@ fn sweep(store: &Store, swarm: &SwarmHandle) -> Result<(), StoreError> {
     let (mut revoked, own) = (swarm.revoked_peers(), swarm.own());
     revoked.remove(&own);
     let hash = Digest::of(Vec::from_iter(revoked.iter().map(|it| it.0)).as_flattened()).hex();
-    let path = store.root().join(SWEPT);
+    let path = store.root().join(SWEPT_REVOCATIONS);
     if revoked.is_empty() || files::read(&path, 64).is_ok_and(|it| it == hash.as_bytes()) {
         return Ok(());
     }
