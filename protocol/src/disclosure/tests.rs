@@ -148,3 +148,9 @@ proptest! {
         prop_assert!(!is_harmless(&name, &with_token));
     }
 }
+
+#[test]
+fn the_fingerprint_of_a_key_travels_and_the_key_does_not() {
+    assert!(is_harmless("GPG_KEY", &"A035C8C1".repeat(5)));
+    assert!(!is_harmless("GPG_KEY", "-----BEGIN PGP PRIVATE KEY BLOCK-----\nlQdGBGV"));
+}

@@ -27,7 +27,7 @@ const KNOWN: [&str; 8] = [
     "CARGO CARGO_BIN_* CARGO_BUILD_* CARGO_CFG_* CARGO_CRATE_NAME CARGO_ENCODED_RUSTFLAGS CARGO_HOME CARGO_MAKEFLAGS \
      CARGO_MANIFEST_* CARGO_PKG_* CARGO_TARGET_* CLASSPATH CONDA_DEFAULT_ENV CONDA_PROMPT_MODIFIER CONDA_TOOLCHAIN_* \
      COREPACK_NPM_REGISTRY CUDA_VISIBLE_DEVICES DJANGO_SETTINGS_MODULE GEM_HOME GEM_PATH GOBIN GOFLAGS GOMP_* GOPATH GOROOT \
-     GPG_KEY GPG_KEYS JAVA_HOME JAVA_VERSION KMP_* MAGICK_* MKL_* MPLBACKEND NEXTEST_* NODE_PATH NPY_* OMP_* OPENBLAS_* \
+     JAVA_HOME JAVA_VERSION KMP_* MAGICK_* MKL_* MPLBACKEND NEXTEST_* NODE_PATH NPY_* OMP_* OPENBLAS_* \
      OUT_DIR PERL5LIB PIP_FIND_LINKS PYENV_VERSION PYTEST_ADDOPTS PYTEST_CURRENT_TEST PYTEST_PLUGINS PYTHONBREAKPOINT \
      PYTHONHOME PYTHONIOENCODING PYTHONPATH PYTHONPYCACHEPREFIX PYTHONSTARTUP PYTHONUSERBASE PYTHONWARNINGS PYTHON_SHA256 \
      RUSTC RUSTC_* RUSTDOC RUSTDOCFLAGS RUSTFLAGS RUSTUP_HOME RUSTUP_TOOLCHAIN* RUST_LOG VIRTUAL_ENV*",
@@ -73,7 +73,10 @@ static NAMES: LazyLock<(BTreeSet<&str>, Vec<&str>)> = LazyLock::new(|| {
 pub fn is_harmless(name: &str, value: &str) -> bool {
     let (whole, beginnings) = &*NAMES;
     let is_known = || beginnings.iter().any(|it| name.starts_with(it));
+    // Images of containers have the fingerprints of public keys there, and jobs of CI a private key.
+    let is_fingerprint = |it: &str| it.len() == 40 && it.bytes().all(|it| it.is_ascii_hexdigit());
     whole.contains(name) && !has_login(value)
+        || matches!(name, "GPG_KEY" | "GPG_KEYS") && value.split_whitespace().all(is_fingerprint)
         || (is_short(value) || is_known()) && !declares_credential(name, value)
 }
 

@@ -323,9 +323,9 @@ impl<S: Supply> Trace<S> {
         let is_new_only = has(libc::O_CREAT) && has(libc::O_EXCL);
         let follows = !has(libc::O_NOFOLLOW) && !is_new_only;
         let Some(place) = self.files.resolve(&path, follows) else { return };
-        self.kernel.iter_mut().for_each(|it| it.look_at(&place));
         // Runtimes give their threads other names.
         let is_setting = kinds::is_runtime_setting(&place, || tool_of(pid));
+        self.kernel.iter_mut().filter(|_| !is_setting).for_each(|it| it.look_at(&place));
         let effect = if is_setting { Effect::None } else { system::effect_of(&place) };
         match effect {
             Effect::None

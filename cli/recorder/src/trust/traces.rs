@@ -124,8 +124,11 @@ fn fragments_of(part: &[u8]) -> impl Iterator<Item = &[u8]> {
     part.as_chunks::<FRAGMENT_BYTES>().0.iter().chain(part.last_chunk()).map(|it| &it[..])
 }
 
-/// Returns each word of a line as a value, with the word before it as its name.
+/// Returns each word of a line as a value, with the word before it as its name, unless it has a name of its own.
 fn pairs_of(line: &str) -> impl Iterator<Item = (&str, &str)> {
     let words = line.split(SEPARATORS).filter(|it| !["", ":", "="].contains(it));
-    std::iter::once("").chain(words.clone()).zip(words)
+    std::iter::once("").chain(words.clone()).zip(words).map(|(before, word)| {
+        // Base64 ends in such signs.
+        word.trim_end_matches('=').split_once('=').unwrap_or((before, word))
+    })
 }
