@@ -350,6 +350,8 @@ def state(given=ABSENT, table=table):
 def test_a_module_keeps_computed_values(tmp_path, monkeypatch):
     (tmp_path / "computed.py").write_text(COMPUTED)
     monkeypatch.syspath_prepend(str(tmp_path))
+    # Elsewhere, the mode of that directory would make the module private.
+    monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("MODE", "fast")
     monkeypatch.setenv("API_KEY", "for nobody else")
     module = importlib.import_module("computed")

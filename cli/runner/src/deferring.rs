@@ -86,7 +86,8 @@ impl<T: Send + 'static> Runner<T> {
             let hint = "`mesh submit -i IN -o OUT -- CMD` runs any command";
             failed(&"the files of the first one are not known", Some(hint))
         })?;
-        let prediction = elsewhere.predict(&self.recorder, &task.command, &task.items);
+        let prediction =
+            elsewhere.predict(&self.recorder, (&task.command, task.options), &task.items);
         let prediction =
             Prediction { is_final: true, ..prediction.map_err(|it| failed(&it, None))? };
         // Nobody can offer it again if it turns out to depend on chance.
@@ -135,12 +136,7 @@ impl<T: Send + 'static> Runner<T> {
             }
         };
         let time = end.remote_time;
-        self.session.reporter.ended(
-            None,
-            (&task.command, task.options),
-            (&end, Some(MEMBER)),
-            time,
-        );
+        self.session.reporter.ended(None, &task.command, (&end, Some(MEMBER)), time);
         let (started, member) = (SystemTime::now(), Some(MEMBER.to_owned()));
         Ok(Ok(Finished { task, started, time, end: Ok(end), member }))
     }

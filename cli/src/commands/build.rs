@@ -9,7 +9,7 @@ use mesh_node::driver::Offload;
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
 use mesh_store::Store;
-use mesh_supervisor::{BuildEnd, BuildOptions, ExecutionMode, ExecutionResources, Offers};
+use mesh_supervisor::{BuildEnd, BuildOptions, ExecutionMode, ExecutionResources};
 
 use super::explain::Misses;
 use super::reliance::{self, Reliance};

@@ -41,7 +41,7 @@ pub use project::BESIDE_ROOT;
 pub use resources::ExecutionResources;
 pub use slots::build_command::jobs_limit;
 pub use supervisor::{
-    BuildEnd, BuildOptions, CallService, FinishedStep, Offers, check_limits, plain, supervise,
+    BuildEnd, BuildOptions, CallService, FinishedStep, check_limits, plain, supervise,
     supervise_with,
 };
 pub use tree_lock::directory_of;

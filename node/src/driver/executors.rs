@@ -153,13 +153,6 @@ impl Executors {
         self.board.apply(Input::Settled(id));
     }
 
-    /// Fails the run of a thunk that no worker has started.
-    pub(super) fn withdraw(&mut self, name: ThunkName) {
-        if let Some(id) = self.by_name.get(&name).filter(|_| self.has_node()) {
-            self.perform(Effect::Withdraw(*id));
-        }
-    }
-
     /// Fails the run of a thunk, wherever it is.
     pub(super) fn abandon(&mut self, name: ThunkName) {
         if let Some(entry) = self.by_name.get(&name).and_then(|id| self.runs.get(id)) {

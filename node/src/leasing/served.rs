@@ -1,6 +1,6 @@
 //! The claim streams that workers have opened to this node.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use mesh_protocol::limits;
 use mesh_protocol::peer::{PeerId, StreamId};

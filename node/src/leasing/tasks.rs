@@ -6,7 +6,7 @@ use std::future::Future;
 use std::sync::Arc;
 
 use mesh_protocol::name::{ThunkName, ValueName};
-use mesh_protocol::peer::{PeerId, StreamId};
+use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::claim::JobKey;
 use mesh_protocol::sched::force::Failure;
 use mesh_protocol::sched::lease::OutputCopy;

@@ -11,7 +11,7 @@ use mesh_protocol::thunk::Isolation;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::submission::{
-    Charter, KeeperMessage, KeeperReply, KeeperRequest, SubmissionId,
+    Charter, KeeperMessage, KeeperNote, KeeperReply, KeeperRequest, SubmissionId,
 };
 
 use super::{

@@ -1,10 +1,7 @@
 //! Details of a membership for people: why members are away, and warnings about certificates, clocks and clones.
 
-use std::collections::BTreeSet;
-
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::wire::roster::Profile;
 use serde::{Deserialize, Serialize};
 
 use super::super::membership::{Member, Membership, Standing, now_s};

@@ -261,7 +261,6 @@ pub struct SwarmHandle {
     dismissed: watch::Receiver<bool>,
     warnings: watch::Receiver<Vec<String>>,
     exclusions: watch::Receiver<()>,
-    network: Arc<SwarmNetwork>,
 }
 
 /// Result of [`start`].
@@ -320,7 +319,6 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
     let patience = config.patience;
     let network = Arc::new(SwarmNetwork { own, commands: command_sender.clone(), patience });
     let handle = SwarmHandle {
-        network: Arc::clone(&network),
         membership,
         admission_slots,
         refusals,

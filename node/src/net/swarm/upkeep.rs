@@ -20,7 +20,7 @@ use crate::net::identity::{random, to_libp2p};
 use crate::net::member_stream::MemberStream;
 use crate::net::membership::{SharedMembership, now_s};
 use crate::net::served_streams::ServedStreams;
-use crate::net::streams::{Channel, OpenError, OpenRequest};
+use crate::net::streams::{Channel, OpenRequest};
 
 /// Maximum duration of a request and its reply.
 const PATIENCE: Span = Span::from_s(30);
