@@ -2,13 +2,15 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
-use std::io::Read;
+use std::fs::File;
+use std::io::{self, Read as _, Seek as _};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::projects::Parsed;
 
@@ -43,14 +45,8 @@ impl Checkout {
         git.args(["-c", "core.fsmonitor=false"]).args(words).current_dir(&self.root);
         // A hook of another checkout has these.
         git.env_remove("GIT_INDEX_FILE").env_remove("GIT_COMMON_DIR");
-        git.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut printed = Vec::new();
-        if let Some(Ok(mut child)) = self.own.join("HEAD").exists().then(|| git.spawn()) {
-            let _ = child.stdout.take().map(|mut it| it.read_to_end(&mut printed));
-            // The supervisor of a build may have collected it.
-            let _ = child.wait();
-        }
-        printed
+        git.stdin(Stdio::null()).stderr(Stdio::null());
+        self.own.join("HEAD").exists().then(|| output_of(git).ok()).flatten().unwrap_or_default()
     }
 
     /// Returns true for a file that git tracks, or with `is_directory`, for a directory with such a file.
@@ -94,6 +90,17 @@ impl Checkout {
         });
         files.iter().filter_map(|file| rules_in(file, &self.root)).collect()
     }
+}
+
+/// Returns the output of a program. A pipe would not end: a command that another thread starts meanwhile inherits it, and may
+/// wait in its `execve` for the caller.
+fn output_of(mut program: Command) -> io::Result<Vec<u8>> {
+    let mut file = File::from(memfd_create("output", MemfdFlags::CLOEXEC)?);
+    // The supervisor of a build may collect it first.
+    let _ = program.stdout(file.try_clone()?).spawn()?.wait();
+    let mut printed = Vec::new();
+    file.rewind()?;
+    file.read_to_end(&mut printed).map(|_| printed)
 }
 
 /// Returns the rules of an ignore file for the paths below a directory.

@@ -182,3 +182,17 @@ fn a_command_is_retried_until_it_succeeds() {
     assert_eq!(bench.run(&["--retries", "5", line], "b").code, Some(0));
     assert_eq!(fs::read(bench.path().join("b")).unwrap().len(), 3);
 }
+
+#[test]
+fn commands_start_while_git_is_asked_about_the_checkout() {
+    let bench = Bench::new();
+    let mut git = Command::new("sh");
+    git.args(["-c", "git init -q && echo '*.txt' > .gitignore && git add -f ."]);
+    assert!(git.current_dir(bench.path()).status().unwrap().success());
+    let files: String = (1..10).map(|number| format!("{number}.txt\n")).collect();
+    // Each call asks once, at the moment at which its other commands start.
+    for round in 0..30 {
+        let done = bench.run(&["-j", "9", &format!("head -n{round}")], &files);
+        assert_eq!(done.code, Some(0), "{done:?}");
+    }
+}
