@@ -112,7 +112,8 @@ class Dates:
 
     def adapting(self, execute: Callable[[Any], object]) -> Callable[[Any], object]:
         def execute_and_adapt(module: Any) -> object:
-            result, name = execute(module), getattr(module, "__name__", "")
+            name = getattr(module, "__name__", "")
+            result = (self.unwatched(execute) if name == "_time_machine" else execute)(module)
             if name in ("_interpreters", "_xxsubinterpreters"):
                 module.create = self.blind(module.create)
             elif name == "_time_machine":
@@ -131,13 +132,13 @@ class Dates:
 
         return call
 
-    def unwatched(self, patch: Callable[[], object]) -> Callable[[], None]:
-        """Returns a function of time-machine, which writes into the built-in functions without checking their type."""
+    def unwatched(self, function: Callable[..., object]) -> Callable[..., object]:
+        """Returns a function of time-machine, which takes the built-in functions without checking their type."""
 
-        def call() -> None:
+        def call(*arguments: object) -> object:
             self.switch(is_on=False)
             try:
-                patch()
+                return function(*arguments)
             finally:
                 self.switch(is_on=True)
 

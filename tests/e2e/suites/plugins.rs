@@ -49,6 +49,19 @@ fn tests_with_hypothesis_snapshots_asyncio_and_django_travel_and_are_reused() {
 }
 
 #[test]
+fn libraries_that_set_the_clock_work() {
+    let text = "import datetime, freezegun, pytest, time, time_machine\n\
+        @pytest.mark.parametrize('at', [time_machine.travel, freezegun.freeze_time])\ndef test(at):\n \
+        with at('2001-02-03 12:00'): assert datetime.date.today().year == datetime.datetime.now().year == time.gmtime()[0] == 2001\n \
+        assert datetime.datetime.now().year > 2001 and time.time() > 1e9\n";
+    let (Some(project), mesh) = (pytest_with(&[("test_a.py", text)]), MeshHome::new()) else {
+        return;
+    };
+    let done = with_plugins(&project, &mesh, "--local");
+    assert_eq!((done.0.code, done.ran().len()), (Some(0), 2), "{:?}", done.0);
+}
+
+#[test]
 fn reused_coverage_has_the_lines_of_the_edited_source() {
     let first = "import lib\ndef test(): assert lib.one()\n";
     let library = format!("{LIBRARY}def never():\n return 3\n");
