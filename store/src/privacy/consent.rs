@@ -14,7 +14,7 @@ use super::process;
 use super::projects::PROJECT_FILE;
 use super::secrecy::Secrecy;
 
-/// Number of paths from which a message proposes their directories.
+/// Number of paths from which a message proposes patterns.
 const PROPOSED_MAX: usize = 8;
 
 pub(super) static NAMED: Mutex<Named> = Mutex::new(Named::new());
@@ -45,13 +45,19 @@ impl Secrecy {
             return process::rule().is_some_and(|it| it.is_named(name.as_ref()));
         }
         let entries = PUBLIC.get().into_iter().flat_map(|it| &it.1);
-        entries.filter(|entry| path.starts_with(entry)).any(|entry| {
+        let pattern = pattern_of(path);
+        entries.filter(|&entry| path.starts_with(entry) || *entry == pattern).any(|entry| {
             // An entry for a whole checkout only answers a umask.
             let is_whole = || entry.is_dir() && !Place::at(entry).is_below_checkout();
             !(self.is_ignored && is_whole())
                 && (!self.is_secret || has_secret_name(entry) || entry == path && !path.is_dir())
         })
     }
+}
+
+/// Returns the entry for the files of a directory that end like this one, such as `src/*.o`.
+fn pattern_of(path: &Path) -> PathBuf {
+    path.extension().map_or_else(|| path.into(), |it| path.with_file_name("*").with_extension(it))
 }
 
 /// Returns the name of a source that is a variable.
@@ -119,19 +125,19 @@ impl PrivateSources {
         let entries = |is_many: bool| {
             BTreeSet::from_iter(self.0.iter().map(|(path, secrecy)| {
                 let around = Place::at(path.parent().unwrap_or(path));
-                let is_grouped = is_many && (!secrecy.is_ignored || around.is_below_checkout());
                 match secrecy {
                     Secrecy { is_secret: true, .. } => path.clone(),
                     Secrecy { is_ignored: true, is_closed: false, .. } if around.is_ignored() => {
                         around.outermost_ignored().to_owned()
                     }
-                    _ if !is_grouped => path.clone(),
+                    _ if !is_many => path.clone(),
                     Secrecy { is_ignored: false, .. }
                         if is_root_closed && path.starts_with(root) =>
                     {
                         root.to_owned()
                     }
-                    _ => around.path.clone(),
+                    // The directory would also release its other ignored files.
+                    _ => pattern_of(path),
                 }
             }))
         };
