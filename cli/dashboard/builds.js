@@ -22,8 +22,7 @@ const LISTED_MAX = 100;
 /** Number of steps after which a log has no more. */
 const STEPS_MAX = 100_000;
 
-/** The timeline of a running build is fetched again after this time, and some more for each step. */
-const REFRESH_MS = 15_000;
+/** Time for each of its steps before the timeline of a running build is fetched again. */
 const REFRESH_MS_PER_STEP = 2;
 
 /** @type {Build[]} */
@@ -59,9 +58,12 @@ const current = () => builds.find((it) => it.id === (chosen() ?? it.id));
  * @returns {Promise<void>}
  */
 export async function refreshBuilds() {
-  builds = await request("builds");
+  builds = (await request("builds").catch(() => undefined)) ?? builds;
   await showCurrent();
 }
+
+/** @type {() => string} Returns a text that changes when a build begins or ends. */
+export const latestVersion = () => builds.map((it) => it.id + version(it)).join();
 
 /** @type {(it: Build | undefined) => string} Single calls may continue a build that has ended. */
 const version = (it) => `${it?.state} ${it?.end?.elapsed_ms}`;
@@ -79,12 +81,18 @@ async function showCurrent() {
   byId("build-missing").hidden = Boolean(build) || chosen() === null;
   if (!build) [byId("build").hidden, timeline] = [true, undefined];
   const isKnown = build?.id === timeline?.build.id && version(build) === version(timeline?.build);
-  const isDue = performance.now() - fetchedAt > REFRESH_MS + REFRESH_MS_PER_STEP * (timeline?.steps.length ?? 0);
-  if (!build || (isKnown && !(build.state === "running" && isDue))) return;
-  /** @type {Timeline} */
-  const fetched = await request(`builds/${build.id}`);
+  // A long timeline is fetched less often.
+  const isDue = performance.now() - fetchedAt > REFRESH_MS_PER_STEP * (timeline?.steps.length ?? 0);
+  const hasAdvanced = JSON.stringify(build?.totals) !== JSON.stringify(timeline?.build.totals);
+  if (!build || (isKnown && !(hasAdvanced && isDue))) return;
+  /** @type {Timeline | undefined} A log may be removed between two requests, and the dashboard may end. */
+  const fetched = await request(`builds/${build.id}`).catch(() => undefined);
   if (current()?.id !== build.id) return;
-  if (build.id !== timeline?.build.id) selected = { step: -1, reasons: "" };
+  if (!fetched) {
+    if (build.id !== timeline?.build.id) [byId("build").hidden, timeline] = [true, undefined];
+    return;
+  }
+  if (build.id !== timeline?.build.id) [selected, search.value] = [{ step: -1, reasons: "" }, ""];
   [timeline, fetchedAt] = [fetched, performance.now()];
   showTimeline(fetched);
   await showCauses(fetched);
@@ -101,6 +109,7 @@ function buildRow({ id, command, directory, at_ms, state, end, isCurrent }) {
     element("span", "", end ? duration(end.elapsed_ms) : ""),
     element("span", "faint", DATES.format(Math.min(at_ms, 8e15))),
   );
+  button.setAttribute("value", id);
   button.ariaPressed = String(isCurrent);
   button.onclick = () => {
     history.pushState(null, "", `?${new URLSearchParams({ build: id })}#builds`);
@@ -122,7 +131,8 @@ function showTimeline(it) {
   const time = (/** @type {Step[]} */ all) => sum(all, (step) => step[1] - step[0]) / 1000;
   const elapsed = end?.elapsed_ms ?? (steps.at(-1)?.[1] ?? 0) / 1000;
   byId("build").hidden = false;
-  byId("build-steps").hidden = steps.length === 0;
+  byId("build-steps").hidden = steps.length + it.cached.length === 0 && build.state !== "failed";
+  byId("build-runs").hidden = steps.length === 0;
   showText("build-command", build.command);
   showText("build-directory", build.directory);
   showText("build-date", `${DATES.format(Math.min(build.at_ms, 8e15))}, ${build.state}`);
@@ -141,7 +151,7 @@ function showTimeline(it) {
   const cut = steps.length >= STEPS_MAX ? [`The timeline has the first ${count(steps.length, "step")}.`] : [];
   showAll("notes", [...(end?.notes ?? []), ...cut], (note) => element("li", "", note));
   view.show(it);
-  showSteps("critical", critical);
+  showSteps("critical", critical, []);
   showLongest();
   describe(selected.step);
 }
@@ -152,7 +162,9 @@ async function showCauses(it) {
   showPlaceholder("causes", it.build.end ? "Comparing…" : "Known when the build has ended.");
   if (!it.build.end) return;
   /** @type {{ reasons: [string, number][], skipped: number }} */
-  const { reasons, skipped } = await request(`builds/${it.build.id}/causes`);
+  const { reasons, skipped } = await request(`builds/${it.build.id}/causes`).catch(() => ({
+    reasons: [],
+  }));
   if (it !== timeline) return;
   if (skipped) reasons.push(["also changed; select one for details", skipped]);
   showAll("causes", reasons, ([reason, steps]) =>
@@ -165,24 +177,29 @@ function showLongest() {
   const [steps, wanted] = [timeline?.steps ?? [], search.value.toLowerCase()];
   const numbers = [...steps.keys()].filter((it) => steps[it][4].toLowerCase().includes(wanted));
   const length = (/** @type {number} */ it) => steps[it][1] - steps[it][0];
-  showSteps(
-    "longest",
-    numbers.sort((a, b) => Number(!steps[a][5]) - Number(!steps[b][5]) || length(b) - length(a)),
-  );
+  numbers.sort((a, b) => Number(!steps[a][5]) - Number(!steps[b][5]) || length(b) - length(a));
+  const cached = (timeline?.cached ?? []).filter((it) => it.toLowerCase().includes(wanted));
+  showSteps("longest", numbers, cached);
+  const end = timeline?.build.state === "failed" && !steps.some((it) => it[5]) && timeline.build.end;
+  const failure = "No step has failed. The failure is in a command that is no step, which the build's output names";
+  showText("other-failure", end ? `${failure}: exit status ${end.code}.` : "");
 }
 
-/** @type {(id: string, numbers: number[]) => void} */
-function showSteps(id, numbers) {
+/** @type {(id: string, numbers: number[], cached: string[]) => void} */
+function showSteps(id, numbers, cached) {
   const steps = timeline?.steps ?? [];
   const rows = numbers.slice(0, LISTED_MAX).map((number) => ({ number, step: steps[number] }));
-  /** @type {(it: { number: number, step: Step }) => HTMLElement} */
-  const row = ({ number, step }) => {
+  /** @type {(it: { number: number, step: Step } | string) => HTMLElement} */
+  const row = (it) => {
+    if (typeof it === "string") return element("li", "", stepName(it, "code grow"), element("span", "faint", "cached"));
+    const { number, step } = it;
     const button = element("button", "", stepName(step[4], "code grow"), element("span", "faint", lengthOf(step)));
     if (step[5]) button.prepend(element("span", "state-failed", "failed"));
+    button.setAttribute("value", String(number));
     button.onclick = () => select(number);
     return element("li", "", button);
   };
-  showAll(id, rows, row, "No step matches.");
+  showAll(id, [...rows, ...cached.slice(0, LISTED_MAX)], row, "No step matches.");
 }
 
 /** @type {(step: number) => Promise<void>} */
@@ -193,7 +210,7 @@ async function select(step) {
   describe(step);
   if (step < 0 || !timeline?.build.end) return;
   /** @type {string[]} */
-  const reasons = await request(`builds/${timeline.build.id}/causes/${step}`);
+  const reasons = await request(`builds/${timeline.build.id}/causes/${step}`).catch(() => ["unknown"]);
   own.reasons = `Why it ran: ${reasons.join("; ")}.`;
   describe(selected.step);
 }

@@ -1,6 +1,6 @@
 // Keeps the page up to date while it is visible.
 
-import { refreshBuilds } from "./builds.js";
+import { latestVersion, refreshBuilds } from "./builds.js";
 import { byId, request, showText } from "./page.js";
 import { showPool } from "./pool.js";
 import { refreshTeam } from "./team.js";
@@ -40,7 +40,16 @@ async function refreshPool() {
   showPool(answer.pool);
 }
 
+/** The end of the latest build when the team was last asked, and the time of that. */
+let team = { version: "", at: -Infinity };
+
+/** @returns {Promise<void>} */
+async function refreshOthers() {
+  await refreshBuilds();
+  if (team.version === latestVersion() && performance.now() - team.at < TEAM_PAUSE) return;
+  team = { version: latestVersion(), at: performance.now() };
+  refreshTeam().catch(console.warn);
+}
+
 repeat(refreshPool, POOL_PAUSE);
-// A log may be removed between two requests, and the next update then shows another one.
-repeat(() => refreshBuilds().catch(console.warn), BUILDS_PAUSE);
-repeat(() => refreshTeam().catch(console.warn), TEAM_PAUSE);
+repeat(refreshOthers, BUILDS_PAUSE);

@@ -55,7 +55,7 @@ const shown = new WeakMap();
  * @param {T[]} items
  * @param {(item: T) => HTMLElement} make
  * @param {string} [ifEmpty]
- * @returns {void}
+ * @returns {void} The focus stays on the button with the same `value`.
  */
 export function showAll(id, items, make, ifEmpty) {
   if (items.length === 0 && ifEmpty) {
@@ -64,17 +64,17 @@ export function showAll(id, items, make, ifEmpty) {
   }
   const parent = byId(id);
   const children = [...parent.children];
+  const focused = parent.querySelector("button:focus")?.getAttribute("value");
   items.forEach((item, at) => {
     const [key, old] = [JSON.stringify(item), children[at]];
     if (old && shown.get(old) === key) return;
     const child = make(item);
     shown.set(child, key);
-    const hadFocus = old?.contains(document.activeElement);
     if (old) old.replaceWith(child);
     else parent.append(child);
-    if (hadFocus) child.querySelector("button")?.focus();
   });
   for (const rest of children.slice(items.length)) rest.remove();
+  [...parent.querySelectorAll("button")].find((it) => it.value === focused)?.focus({ preventScroll: true });
 }
 
 /**

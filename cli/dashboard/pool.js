@@ -61,10 +61,18 @@ export function showPool(pool) {
   ]);
   showAll("requesters", pool.requesters, requester, "No member has work.");
   byId("members").classList.toggle("dense", members.length > LARGE_CARDS_MAX);
-  showAll("members", members.map(cardOf), card);
+  const named = withDistinctNames(members);
+  showAll("members", named.map(cardOf), card);
   showText("omitted", pool.omitted_members ? `and ${count(pool.omitted_members)} more` : "");
   showAll("steps", stepRows(pool.steps, fetching > 0), step, "None at the moment.");
-  showCredits(members);
+  showCredits(named);
+}
+
+/** @type {(members: Member[]) => Member[]} Adds the beginning of its id to each name that several members have. */
+function withDistinctNames(members) {
+  const byName = Map.groupBy(members, (it) => it.name);
+  const isUnique = (/** @type {Member} */ it) => byName.get(it.name)?.length === 1;
+  return members.map((it) => (isUnique(it) ? it : { ...it, name: `${it.peer.slice(0, 6)} ${it.name}` }));
 }
 
 /** @type {(it: Pool["requesters"][number]) => HTMLElement} */

@@ -11,6 +11,14 @@ const LABELS_WIDTH = 96;
 const TICK_DISTANCE = 64;
 const DRAG_MIN = 6;
 
+/** The change of the visible range by each key: a factor for its length, and a shift as a share of that. */
+const KEYS = new Map([
+  ["+", { factor: 0.5, shift: 0 }],
+  ["-", { factor: 2, shift: 0 }],
+  ["ArrowLeft", { factor: 1, shift: -0.25 }],
+  ["ArrowRight", { factor: 1, shift: 0.25 }],
+]);
+
 /** A canvas on which the user can point at steps, select one, and zoom. */
 export class TimelineView {
   /** @type {Timeline | undefined} */
@@ -53,6 +61,7 @@ export class TimelineView {
       if (this.#dragged !== undefined) this.#zoomTo(this.#zoom);
       onStep(-1, false);
     };
+    canvas.onkeydown = (event) => this.#onKey(event);
     addEventListener("resize", () => this.#draw());
     matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => this.#draw());
   }
@@ -78,6 +87,17 @@ export class TimelineView {
   select(step) {
     this.#selected = step;
     this.#draw();
+  }
+
+  /** @param {KeyboardEvent} event */
+  #onKey(event) {
+    const move = KEYS.get(event.key);
+    if (!move || event.ctrlKey || event.metaKey || event.altKey) return;
+    event.preventDefault();
+    const { from, to } = this.#range();
+    const length = (to - from) * move.factor;
+    const start = Math.max(0, Math.min((from + to) / 2 + length * (move.shift - 0.5), this.#end - length));
+    this.#zoomTo(length < this.#end ? [start, start + length] : undefined);
   }
 
   /** @param {number[] | undefined} range */

@@ -39,7 +39,7 @@ interface Build {
   directory: string;
   at_ms: number;
   state: "running" | "succeeded" | "failed" | "interrupted";
-  end: (Totals & { notes: string[] }) | null;
+  end: (Totals & { code: number | null; notes: string[] }) | null;
   totals: Totals | null;
 }
 
@@ -63,6 +63,7 @@ interface Timeline {
   machines: { name: string; rows: number }[];
   steps: Step[];
   abandoned: Step[];
+  cached: string[];
   critical: number[];
 }
 

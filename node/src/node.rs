@@ -271,7 +271,7 @@ impl Node {
         let home = jobs_directory.parent().unwrap_or(&jobs_directory);
         records.keep_copies(home, handle.clone(), Arc::clone(&network), options.keeps_all)?;
         if options.min_isolation == Isolation::Mapped {
-            crate::leasing::early_mapping::sweep(home, own, &store, &records)?;
+            crate::leasing::migrate::sweep(home, own, &store, &records)?;
         }
         let speed = benchmark.join().ok().flatten();
         let machine = Capabilities::new(platform, slots, options.memory_bytes / (1024 * 1024));

@@ -101,12 +101,13 @@ fn lease_all(thunks: &[(ThunkName, Arc<Thunk>)], workers: u64) {
         let (name, thunk) = (*name, thunk.clone());
         leases.handle(
             Time::ZERO,
-            Input::Ready {
+            mesh_protocol::sched::lease::Ready::new(
                 run,
                 name,
                 thunk,
-                level: Level { thunks: 1, run_time: Span::from_us(1) },
-            },
+                Level { thunks: 1, run_time: Span::from_us(1) },
+            )
+            .into(),
             &mut effects,
         );
     }

@@ -128,13 +128,13 @@ impl Requester {
             fetched: [0; 2],
         };
         requester.handle(Input::Share(CoreLimits::of(u32::from(seed.is_multiple_of(7)))));
-        requester.handle(Input::Lease(lease::Input::Others(true)));
+        requester.handle(Input::Lease(lease::Input::Members(1)));
         for number in 0..runs {
             let (name, thunk) = thunk(number);
             let run = RunId(number);
             requester.wanted.insert(run, name);
             let level = Level { thunks: 1, run_time: Span::from_us(1) };
-            requester.handle(Input::Lease(lease::Input::Ready { run, name, thunk, level }));
+            requester.handle(Input::Lease(lease::Ready::new(run, name, thunk, level).into()));
         }
         requester
     }

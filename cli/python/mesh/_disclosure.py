@@ -108,8 +108,7 @@ def rule(sources: Iterable[str], answers: dict[Any, Any], function: Any) -> Rule
         answer = _ask(list(files.values()))
         texts = ((it["text"].encode(), it["source"]) for it in answer["texts"])
         secrets = tuple(it for it in texts if it[0] not in _vocabulary())
-        # A program of release 0.2.0 does not tell, so that no variable leaves.
-        names = (tuple(answer.get("withheld", os.environ)), tuple(answer.get("session", ())))
+        names = (tuple(answer["withheld"]), tuple(answer["session"]))
         answers[key] = Rule(answer["local"], secrets, *names)
     known: Rule = answers[key]
     made = _derived.texts(frozenset(known.withheld).difference(known.of_session), function)

@@ -526,7 +526,6 @@ class Engine:
         return line.get("status") in (_worker.RAISED, _worker.NOT_LOADED) and not is_partial
 
     def _on_line(self, process: "subprocess.Popen[bytes]", line: Dict[str, Any]) -> None:
-        # Release 0.1.0 answers the question with an error.
         self.width = line.get("width", self.width)
         if process is self.process and line["line"] in self.questions:
             self.questions.pop(line["line"]).set_result(max(self.slots, self.width))

@@ -580,7 +580,6 @@ impl Recorder {
             // The command itself shows why.
             return Ok(Err(OnlyHere::of_error(error)));
         }
-        // The recorder of release 0.1.0, which may have run a submitted job, did not detect nondeterminism.
         let mut end = RecordedEnd {
             is_reused,
             queries: command.queries,

@@ -71,6 +71,6 @@ impl Reporter {
     }
 }
 
-fn texts(all: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Vec<String> {
+pub(crate) fn texts(all: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Vec<String> {
     all.into_iter().map(|it| it.as_ref().to_string_lossy().into_owned()).collect()
 }

@@ -182,7 +182,7 @@ async fn connect(options: &SessionOptions) -> Option<BuildSession> {
     if !offers_thunks && options.policy.reach == Reach::Here {
         return None;
     }
-    let opened = BuildSession::open_for(&options.home, &options.audience).await;
+    let opened = BuildSession::open(&options.home, &options.audience).await;
     let node =
         opened.map_err(|it| options.events.emit(&Event::NodeUnusable(it.to_string()))).ok()??;
     Some(options.prefer.into_iter().fold(node, BuildSession::preferring))

@@ -18,7 +18,7 @@ pub fn recorder(store: &Store, home: &Path, rule: &Arc<Rule>) -> Recorder {
         .sharing(rule, Box::new(ThroughNode(home.to_owned(), Arc::clone(rule))))
 }
 
-/// The node of a home. Without one, or with one of release 0.1.0, nothing is found.
+/// The node of a home. Without one, nothing is found.
 #[derive(Debug)]
 pub(crate) struct ThroughNode(pub(crate) PathBuf, pub(crate) Arc<Rule>);
 

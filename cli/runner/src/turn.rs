@@ -26,6 +26,8 @@ pub struct Turn {
     places: mpsc::UnboundedReceiver<Place>,
     placed: Instant,
     ending: Ending,
+    /// True from its start on this machine until its end is reported.
+    is_running: bool,
     /// True once the user has got a reason why it runs here.
     is_explained: AtomicBool,
 }
@@ -42,16 +44,18 @@ impl Turn {
             places,
             placed: Instant::now(),
             ending: Ending::NotRun,
+            is_running: false,
             is_explained: false.into(),
         }
     }
 
     /// Waits for a place. Returns nothing if the command will not run.
-    pub async fn place(&mut self) -> Option<Place> {
+    pub async fn place(&mut self, words: impl FnOnce() -> Vec<String>) -> Option<Place> {
         let place = self.places.recv().await?;
         self.placed = Instant::now();
         if place == Place::Here {
-            self.session.reporter.events.emit(&Event::CommandStarted(self.id));
+            self.is_running = true;
+            self.session.reporter.events.emit(&Event::CommandStarted(self.id, words()));
         }
         Some(place)
     }
@@ -93,7 +97,7 @@ impl Turn {
     /// Reports the end of work that is no recorded command.
     pub(crate) fn conclude(&mut self, end: CommandEnd) {
         let time = self.placed.elapsed().into();
-        self.ending = Ending::Ran(time);
+        (self.ending, self.is_running) = (Ending::Ran(time), false);
         self.session.reporter.events.emit(&Event::CommandEnded(CommandEnd {
             id: Some(self.id),
             time,
@@ -116,6 +120,7 @@ impl Turn {
         member: Option<&str>,
     ) -> Duration {
         let time = self.placed.elapsed();
+        self.is_running = false;
         if let Some(elsewhere) =
             self.session.elsewhere.as_ref().filter(|_| self.need != Need::Apart)
         {
@@ -131,6 +136,9 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
+        if self.is_running {
+            self.session.reporter.events.emit(&Event::CommandDropped(self.id));
+        }
         self.session.board().leave(self.id, self.ending);
     }
 }

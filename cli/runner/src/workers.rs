@@ -6,24 +6,18 @@ use std::path::Path;
 use mesh_node::control::{Peers, Reply, Request, ask};
 use mesh_protocol::disclosure::Audience;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::sched::offload::Slots;
 
 /// Returns the number of slots of a project's workers that are connected, or that connect on demand.
 pub fn slots(home: &Path, audience: &Audience) -> u32 {
-    let is_choosy = audience.has_lists() || audience.has_volunteers;
-    let slots = match is_choosy.then(|| ask(home, &Request::WidthFor(Box::new(audience.clone())))) {
-        Some(Ok(Some(Reply::Width(slots)))) => slots,
-        _ => width(home),
-    };
-    u32::try_from(slots.total).unwrap_or(u32::MAX)
+    match ask(home, &Request::Width(Box::new(audience.clone()))) {
+        Ok(Some(Reply::Width(slots))) => slots,
+        _ => 0,
+    }
 }
 
 /// Returns the slots of all trusted workers.
-pub(crate) fn width(home: &Path) -> Slots {
-    match ask(home, &Request::Width) {
-        Ok(Some(Reply::Width(slots))) => slots,
-        _ => Slots::default(),
-    }
+pub(crate) fn width(home: &Path) -> usize {
+    slots(home, &Audience::default()) as usize
 }
 
 /// Returns the names of all members.

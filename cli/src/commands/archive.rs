@@ -2,7 +2,7 @@
 //!
 //! The file is a tar archive, compressed by zstd. Each entry is named after the hash of its content, and a result follows
 //! its objects, so that a damaged archive only lacks results. It has no keys, thunks or inputs. The builder of a result is the
-//! object just before it, so that release 0.3.0 reads the file too.
+//! object just before it.
 
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -83,9 +83,7 @@ impl CreditReport {
 
 /// Returns the ledger of the running node, or else the saved one.
 fn ledger(home: &Path) -> Ledger {
-    if let Ok(Some(Reply::Details(json))) = ask(home, &Request::Credit)
-        && let Ok(ledger) = serde_json::from_str(&json)
-    {
+    if let Ok(Some(Reply::Credit(ledger))) = ask(home, &Request::Credit) {
         return ledger;
     }
     credit::read(home).unwrap_or_else(|error| {

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use super::print_line;
 use crate::error::CliError;
-use crate::ui::worded;
 
 /// Maximum number of paths in a list for people.
 const SHOWN: usize = 20;
@@ -32,10 +31,7 @@ pub(super) fn json_of(maker: &Maker, standing: &Standing) -> Value {
 pub(super) fn print_command(maker: &Maker) -> Result<(), CliError> {
     let what = match maker.source {
         Source::Ran(_) => "The command ran",
-        Source::Memo | Source::Team(_) => worded(
-            "The result of the command came from the cache",
-            "The result of the command was reused",
-        ),
+        Source::Memo | Source::Team(_) => "The result of the command came from the cache",
     };
     print_line(format_args!("{what}, in {}:", maker.directory.display()))?;
     print_line(format_args!("  {}", maker.words.join(" ".as_ref()).display()))
@@ -59,8 +55,7 @@ pub(super) fn print_reasons(
     }
     if let Some(ground) = standing.ground {
         print_line(format_args!(
-            "The next call would {} is that {ground}.",
-            worded("use the cached result. The reason", "reuse its result. The ground")
+            "The next call would use the cached result. The reason is that {ground}."
         ))
     } else if standing.has_same_inputs {
         print_line(
@@ -68,8 +63,7 @@ pub(super) fn print_reasons(
         )
     } else if standing.changed.is_empty() {
         print_line(format_args!(
-            "The next call would run: the {} no longer has {}.",
-            worded("cache", "memo"),
+            "The next call would run: the cache no longer has {}.",
             file.display()
         ))
     } else {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use mesh_node::control::{
-    EndReason, Lifetime, NodeNotice, Reply, Request, RevokedBy, ServeOptions, ask, serve_beside,
+    EndReason, Lifetime, NodeNotice, Reply, Request, RevokedBy, ServeOptions, ask, serve,
     with_home_locked,
 };
 use mesh_node::leasing::JobEvent;
@@ -167,7 +167,7 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     };
     let mut options = options(args, &settings, home.clone(), quota_bytes);
     options.node.only_works = apart.is_some();
-    let ended = runtime.block_on(serve_beside(options, describe, prepare, on_notice, follow));
+    let ended = runtime.block_on(serve(options, describe, prepare, on_notice, follow));
     drop(log);
     console.finish();
     ended?;

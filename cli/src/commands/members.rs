@@ -28,9 +28,7 @@ pub(super) fn peers() -> Result<Peers, CliError> {
 pub(super) fn details() -> Result<Option<Details>, CliError> {
     let home = home::directory()?;
     match ask(&home, &Request::Details) {
-        Ok(Some(Reply::Details(json))) => {
-            serde_json::from_str(&json).map_err(|_| unexpected_reply())
-        }
+        Ok(Some(Reply::Details(details))) => Ok(Some(*details)),
         Ok(None) => Ok(Membership::open(&home)?.as_ref().map(Details::at_rest)),
         Ok(Some(_)) => Err(unexpected_reply()),
         Err(error) => Err(error.into()),

@@ -1,23 +1,18 @@
 //! `mesh pause`, `mesh resume`
 
-use mesh_node::control::{Reply, Request, ask};
+use mesh_node::control::Request;
 use mesh_node::net::membership::now_s;
 use mesh_node::owner::minute_of_week;
 use mesh_protocol::time::Span;
 use mesh_protocol::typed::hours::DAY_MINUTES;
 
-use super::{no_node_error, request_node};
-use crate::config::home;
+use super::request_node;
 use crate::error::CliError;
-use crate::exit;
 use crate::ui::stderr;
 
 /// Pauses for a time, or without an end.
 pub(crate) fn pause(time: Option<Span>) -> Result<(), CliError> {
-    match time {
-        Some(time) => pause_for(time)?,
-        None => drop(request_node(&Request::Pause(true))?),
-    }
+    request_node(&Request::Pause(time.unwrap_or(Span::MAX)))?;
     let end = time.map_or_default(|time| format!("{}, or until ", local_time_after(time)));
     stderr::write_line(format_args!("mesh: paused until {end}`mesh resume`"));
     Ok(())
@@ -36,17 +31,8 @@ fn local_time_after(time: Span) -> String {
     format!("{:02}:{:02}{days}", end / 60, end % 60)
 }
 
-fn pause_for(time: Span) -> Result<(), CliError> {
-    match ask(&home::directory()?, &Request::PauseFor(time))?.ok_or_else(no_node_error)? {
-        Reply::Done => Ok(()),
-        Reply::Full(reason) => Err(CliError::full(reason)),
-        _ => Err(CliError::new(exit::UNAVAILABLE, "this machine's node cannot pause for a time")
-            .hint("restart it after an update of mesh, or use `mesh pause` without a time")),
-    }
-}
-
 pub(crate) fn resume() -> Result<(), CliError> {
-    request_node(&Request::Pause(false))?;
+    request_node(&Request::Pause(Span::ZERO))?;
     stderr::write_line("mesh: resumed");
     Ok(())
 }

@@ -5,7 +5,6 @@ use super::print_line;
 use crate::args::{JoinArgs, StatsArgs};
 use crate::config::{Config, JoinSettings, home};
 use crate::error::CliError;
-use crate::ui::Reader;
 use crate::views::statistics::{Statistics, StoreSize, update};
 use crate::views::team_use::TeamUse;
 
@@ -33,7 +32,7 @@ pub(crate) fn run(args: &StatsArgs) -> Result<(), CliError> {
         return print_line(json);
     }
     statistics
-        .lines(store, Reader::of_stdout())
+        .lines(store)
         .into_iter()
         .chain(credit.lines())
         .chain(team.iter().flat_map(TeamUse::lines))

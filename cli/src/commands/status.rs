@@ -12,7 +12,6 @@ use super::{counted, no_node_error, node_status, print_line, short, size, time_u
 use crate::args::JsonArgs;
 use crate::config::home;
 use crate::error::CliError;
-use crate::ui::Reader;
 
 pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
     let Some(mut status) = node_status()? else {
@@ -40,7 +39,7 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
     let copies = (kept + waiting > 0)
         .then(|| format!("copies: {} here, {waiting} to send or check", counted(kept, "result")));
     let connected = super::members::peers()?.members.iter().filter(|it| it.is_connected).count();
-    lines(&status, connected, rest.as_ref(), Reader::of_stdout())
+    lines(&status, connected, rest.as_ref())
         .into_iter()
         .chain(copies)
         .chain(warnings)
@@ -50,7 +49,7 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
 /// Returns the details of the reason why the node accepts no thunks.
 fn rest() -> Result<Option<Rest>, CliError> {
     Ok(match ask(&home::directory()?, &Request::Rest) {
-        Ok(Some(Reply::Details(json))) => serde_json::from_str(&json).unwrap_or_default(),
+        Ok(Some(Reply::Rest(rest))) => rest,
         _ => None,
     })
 }
@@ -65,12 +64,7 @@ fn rest_details(rest: &Rest, has_guests: bool) -> String {
     [detail, frozen, until].into_iter().flatten().collect()
 }
 
-fn lines(
-    status: &NodeStatus,
-    connected: usize,
-    rest: Option<&Rest>,
-    reader: Reader,
-) -> Vec<String> {
+fn lines(status: &NodeStatus, connected: usize, rest: Option<&Rest>) -> Vec<String> {
     let NodeStatus { own, name, slots, given, own_cores, others_cores, .. } = status;
     let mut lines = vec![
         format!("{name} ({}){}", short(*own), super::peers::peculiarities(&status.profile)),
@@ -80,23 +74,19 @@ fn lines(
     ];
     lines.extend(status.revoked.map(|by| revocation_line(by, saved_membership().as_ref())));
     let details = rest.map_or_default(|rest| rest_details(rest, *others_cores > 0));
-    let steps = reader.choose("steps", "thunks");
-    lines.extend(status.held.map(|it| format!("accepts no {steps} from others: {it}{details}")));
+    lines.extend(status.held.map(|it| format!("accepts no steps from others: {it}{details}")));
     lines.extend(status.metrics.map(|address| format!("metrics: http://{address}/metrics")));
     let policies = &status.policies;
     if *policies != PolicyNames::default() {
         let PolicyNames { placement, speculation } = policies;
         lines.push(format!("policies: placement {placement}, speculation {speculation}"));
     }
-    lines.extend(match reader {
-        Reader::Person => work_for_people(status, connected),
-        Reader::Script => work_for_scripts(status),
-    });
+    lines.extend(work(status, connected));
     lines.extend(status.peers.iter().map(peer_line));
     lines
 }
 
-fn work_for_people(status: &NodeStatus, connected: usize) -> Vec<String> {
+fn work(status: &NodeStatus, connected: usize) -> Vec<String> {
     let NodeStatus { builds, wanted, counts, .. } = status;
     let work = match (builds, wanted) {
         (0, 0) => "no build running".to_owned(),
@@ -115,20 +105,6 @@ fn work_for_people(status: &NodeStatus, connected: usize) -> Vec<String> {
         ));
     }
     lines
-}
-
-fn work_for_scripts(status: &NodeStatus) -> Vec<String> {
-    let NodeStatus { builds, leases, wanted, counts, records, .. } = status;
-    // A thunk with a second copy has two leases.
-    let leases = leases.min(wanted);
-    vec![
-        format!("builds: {}, {leases} of {wanted} thunks leased", counted(builds, "build")),
-        format!(
-            "leases so far: {} granted, {} requeued, {} speculated, {} moved",
-            counts.leased, counts.put_back, counts.speculated, counts.moved
-        ),
-        format!("records: {} published, {} stored for others", records.published, records.kept),
-    ]
 }
 
 /// Returns a warning if this machine was revoked. Does not ask the node, for which a build must not wait.
@@ -310,15 +286,9 @@ mod tests {
                 "speed 0.87  received 2.0 KiB, sent 3.0 MiB compressed to 1.0 MiB  suspect: it lied: false bytes",
             ),
         ];
-        assert_eq!(lines(&status, 2, None, Reader::Person), expected);
-        let released = [
-            "builds: 1 build, 4 of 9 thunks leased",
-            "leases so far: 50 granted, 2 requeued, 1 speculated, 0 moved",
-            "records: 7 published, 12 stored for others",
-        ];
-        assert_eq!(lines(&status, 2, None, Reader::Script)[2..5], released);
+        assert_eq!(lines(&status, 2, None), expected);
         let policies = PolicyNames { speculation: SpeculationName::Late, ..PolicyNames::default() };
-        let other = lines(&NodeStatus { policies, ..status }, 2, None, Reader::Person);
+        let other = lines(&NodeStatus { policies, ..status }, 2, None);
         assert_eq!(other[2], "policies: placement critical-path, speculation late");
     }
 }

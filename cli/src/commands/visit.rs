@@ -296,7 +296,7 @@ fn has_keeper() -> bool {
 /// With `is_last`, no later command of the job tries again.
 fn hand_over(home: &Path, is_last: bool) {
     let attempt = || match ask(home, &Request::HandOver(HAND_OVER)) {
-        Ok(Some(Reply::Details(json))) => serde_json::from_str::<CopyCounts>(&json).ok(),
+        Ok(Some(Reply::HandedOver(counts))) => Some(counts),
         _ => None,
     };
     let mut counts = attempt();

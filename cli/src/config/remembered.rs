@@ -19,7 +19,7 @@ use crate::args::{IdleExit, JoinArgs};
 use crate::error::CliError;
 use crate::exit;
 
-/// Beginning of some lines that releases 0.3.0 and 0.4.0 have written.
+/// Beginning of a stored line that counts like one without it. No such line is written.
 const LATER: &str = "#+ ";
 
 /// Beginning of a line with the value of the configuration file that a flag has overridden.

@@ -1,7 +1,7 @@
 //! The settings that a running node uses. It follows changes of its limits, and keeps the others until it restarts.
 //!
 //! The node reads its files again when the configuration file has changed, and when a command connects to a socket in
-//! its home. The command then receives the values in use, as JSON. A node of release 0.3.0 has no such socket.
+//! its home. The command then receives the values in use, as JSON.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -22,6 +22,7 @@ mod tests;
 mod thunks;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Instant;
 
 use mesh_events::{CommandEnd, Event, LeaseUpdate, TestResult};
@@ -128,6 +129,11 @@ impl Record {
         self.thunks.total()
     }
 
+    /// Returns the description of a thunk that a tool call has asked for.
+    pub(crate) fn description(&self, name: ThunkName) -> Option<Arc<str>> {
+        self.thunks.label(name).description
+    }
+
     /// Returns the counts so far. Times are set only by [`Self::close`].
     pub(crate) fn counts(&self) -> &Summary {
         &self.summary
@@ -225,14 +231,16 @@ impl Record {
 
     fn count_run(&mut self, run: &Run) {
         let summary = &mut self.summary;
-        let RunEnd::Finished { usage, has_succeeded, .. } = &run.end else {
+        let RunEnd::Finished { usage, failure, .. } = &run.end else {
             summary.abandoned += 1;
             summary.wasted += run.length();
             summary.slots.add_abandoned(run);
             return self.elapsed.add(Part::Abandoned, run.time.clone());
         };
         summary.cpu_time += usage.cpu_time;
-        if *has_succeeded {
+        summary.failed_runs +=
+            u64::from(failure.is_some() && matches!(run.subject, Subject::Thunk { .. }));
+        if failure.is_none() {
             summary.work += usage.wall_time;
         } else if let Subject::Thunk { planned, thunk, .. } = &run.subject
             && !self.thunks.tool(*planned).is_empty()

@@ -3,6 +3,7 @@
 //! A node reports only the start of the first copy, and the end of the one that counts. The other copy follows from
 //! these, and from the time that it has wasted.
 
+use mesh_sandbox::{Exit, Outcome};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
@@ -55,7 +56,7 @@ pub(crate) enum Subject {
 #[derive(Clone, Debug)]
 pub(crate) enum RunEnd {
     /// Its program has ended, and that end counts.
-    Finished { usage: Usage, has_succeeded: bool, outputs: Vec<OutputObject> },
+    Finished { usage: Usage, failure: Option<String>, outputs: Vec<OutputObject> },
     /// It has no result, for this reason.
     Lost(String),
     /// Its result was not needed, or did not hold here.
@@ -132,8 +133,8 @@ pub(crate) struct Runs {
     thunks: HashMap<ThunkName, ReadyThunk>,
     /// Numbers of these, by [`Stage`].
     counts: [u64; 4],
-    /// Commands that run in this process: their starts, the idle time until then, and their widths.
-    here: BTreeMap<WorkId, (Instant, Span, u64)>,
+    /// Commands that run in this process: their starts, the idle time until then, their widths and their words.
+    here: BTreeMap<WorkId, (Instant, Span, u64, String)>,
     offered: HashMap<ThunkName, WorkId>,
     /// Runs of offered commands, until it is known whether their results hold.
     unadopted: BTreeMap<WorkId, Run>,
@@ -161,7 +162,7 @@ impl Runs {
             Event::Started(name, thunk, at) => self.start(now, (*name, thunk), *at, label(*name)),
             Event::Ended(name, Ok(outcome)) => {
                 let outputs = outcome.outputs.values().cloned().collect();
-                self.finish(now, *name, (outcome.usage, outcome.is_success(), outputs), &mut runs);
+                self.finish(now, *name, (outcome.usage, failure_of(outcome), outputs), &mut runs);
             }
             Event::Ended(name, Err(reason)) => {
                 runs.extend(self.stop(now, *name, RunEnd::Lost(reason.clone())))
@@ -171,9 +172,11 @@ impl Runs {
             }
             Event::Lease(update) => runs.extend(self.on_lease(now, update)),
             Event::Settled(name) => self.settle(now, *name, &mut runs),
-            Event::CommandStarted(id) => {
-                _ = self.here.insert(*id, (now, self.idle, self.stages().all() + 1))
+            Event::CommandStarted(id, words) => {
+                let (width, text) = (self.stages().all() + 1, command_line(words.iter()));
+                self.here.insert(*id, (now, self.idle, width, text));
             }
+            Event::CommandDropped(id) => _ = self.here.remove(id),
             Event::CommandOffered(id, name) => {
                 runs.extend(self.abandon(*id));
                 self.offered.insert(*name, *id);
@@ -207,6 +210,11 @@ impl Runs {
         let mut runs = Vec::from_iter(running.filter_map(|it| it.first.as_deref()));
         runs.sort_by_key(|run| run.time.start);
         runs
+    }
+
+    /// Returns the commands that run in this process, each with its start.
+    pub(crate) fn commands(&self) -> impl ExactSizeIterator<Item = (&str, Instant)> {
+        self.here.values().map(|(start, .., text)| (text.as_str(), *start))
     }
 
     /// Returns the start of the oldest thunk or command that runs.
@@ -269,7 +277,7 @@ impl Runs {
         &mut self,
         now: Instant,
         name: ThunkName,
-        (usage, has_succeeded, outputs): (Usage, bool, Vec<OutputObject>),
+        (usage, failure, outputs): (Usage, Option<String>, Vec<OutputObject>),
         runs: &mut Vec<Run>,
     ) {
         let Some(ReadyThunk { first: Some(first), ran, .. }) = self.thunks.get(&name) else {
@@ -280,7 +288,7 @@ impl Runs {
         let mut run = Run {
             time: first.time.start..now,
             lease: lease.map(|it| (now, it)),
-            end: RunEnd::Finished { usage, has_succeeded, outputs },
+            end: RunEnd::Finished { usage, failure, outputs },
             width: first.width.max(self.stages().all()),
             idle: self.idle - first.idle,
             ..(**first).clone()
@@ -329,7 +337,7 @@ impl Runs {
             self.finish(
                 now,
                 name,
-                (Usage { wall_time, ..Usage::default() }, true, Vec::new()),
+                (Usage { wall_time, ..Usage::default() }, None, Vec::new()),
                 runs,
             );
         }
@@ -352,8 +360,8 @@ impl Runs {
         if end.is_reused {
             return offered;
         }
-        let (start, idle, first_width) =
-            here.unwrap_or((before(now, end.time), self.idle, u64::MAX));
+        let (start, idle, first_width, _) =
+            here.unwrap_or((before(now, end.time), self.idle, u64::MAX, String::new()));
         let run = Run {
             subject: Subject::Command(end.clone()),
             description: command_line(end.argv.iter()).into(),
@@ -364,7 +372,7 @@ impl Runs {
             lease: None,
             end: RunEnd::Finished {
                 usage: end.usage,
-                has_succeeded: end.code == 0,
+                failure: (end.code != 0).then(|| format!("exit status {}", end.code)),
                 outputs: Vec::new(),
             },
             width: width.max(first_width),
@@ -377,4 +385,17 @@ impl Runs {
             None => run,
         })
     }
+}
+
+/// Returns the way in which a job has failed.
+fn failure_of(outcome: &Outcome) -> Option<String> {
+    Some(match outcome.exit {
+        _ if outcome.is_success() => return None,
+        Exit::Code(0) => "an output is missing".to_owned(),
+        Exit::Code(code) => format!("exit status {code}"),
+        Exit::Signal(signal) => format!("signal {signal}"),
+        Exit::TimedOut => "time limit".to_owned(),
+        Exit::OutOfMemory => "out of memory".to_owned(),
+        Exit::TooLarge(_) => "its outputs are too large".to_owned(),
+    })
 }

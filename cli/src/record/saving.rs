@@ -3,7 +3,8 @@
 //! The cost of a step is its processor time, which does not grow when it has to share a core. Two measurements correct
 //! that, and are remembered for sessions in which nothing runs here:
 //!
-//! - A tool *waits* as far as its runs on this machine took longer than that while a core was idle.
+//! - A tool *waits* as far as its runs on this machine took longer than that while a core was idle, or many
+//!   times longer.
 //! - A member has another *speed* if its runs of a tool differ significantly from those on this machine (Student's t on
 //!   the logarithms of the times).
 //!
@@ -24,6 +25,9 @@ const NAMES_MAX: usize = 200;
 
 /// Ratio of run time to processor time above which the latter says little about a step.
 const MOSTLY_WAITS: f64 = 4.0;
+
+/// Ratio of run time to processor time that no competition for a core explains.
+const ASLEEP: u64 = 50;
 
 /// Value of t from which two machines differ. It is high, because steps are not placed at random.
 const SIGNIFICANT: f64 = 4.0;
@@ -187,6 +191,9 @@ impl Costs {
         match run.member() {
             Some(member) => {
                 named(&mut tool.elsewhere, &member).add(Usage { wall_time, ..usage }, width)
+            }
+            None if wall_time > usage.cpu_time.saturating_mul(ASLEEP) => {
+                tool.here.add(Usage { wall_time, ..usage }, width)
             }
             None => tool
                 .here

@@ -61,6 +61,11 @@ fn a_step_that_waits_counts_only_if_a_core_was_idle_meanwhile() {
 }
 
 #[test]
+fn a_step_that_sleeps_counts_on_a_busy_machine_too() {
+    assert_saves(cold(10, (1000, 10)), &mut Speeds::default(), 10_000);
+}
+
+#[test]
 fn waits_that_were_never_seen_here_make_the_saving_a_lower_bound() {
     let script = Script::of((0..20).map(|_| Step { cpu: 10, ..Step::on_lab(0, 3000) }));
     let line = script.play(BUILD, &mut Speeds::default()).0.to_string();

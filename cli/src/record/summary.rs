@@ -158,6 +158,8 @@ pub(crate) struct Summary {
     pub(crate) failed: u64,
     /// Names of the thunks whose results were reused.
     pub(crate) reused_thunks: BTreeSet<ThunkName>,
+    /// Runs of thunks whose programs have failed. `executed` does not count them.
+    pub(crate) failed_runs: u64,
     /// Directories and arguments of the tool calls whose own programs have failed. After a rollback, `failed` has such a
     /// call twice, and also the steps that needed it.
     pub(crate) failed_calls: BTreeSet<(String, Vec<String>)>,

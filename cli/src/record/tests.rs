@@ -381,7 +381,7 @@ fn a_command_that_comes_back_counts_once_and_as_no_thunk() {
         5,
         [
             Event::CommandReturned { id: Some(id), cause, text: "why".to_owned() },
-            Event::CommandStarted(id),
+            Event::CommandStarted(id, vec![]),
         ],
     );
     script.at(8, [Event::CommandEnded(CommandEnd { id: Some(id), ..CommandEnd::default() })]);

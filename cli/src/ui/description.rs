@@ -27,18 +27,19 @@ pub(crate) fn describe(name: ThunkName, thunk: &Thunk) -> String {
 
 /// Returns the beginning of a command as one line. A long script among its words appears as `(script)`.
 pub(crate) fn command_line(words: impl Iterator<Item = impl AsRef<str>>) -> String {
-    let mut line = String::new();
-    for word in words {
-        if line.len() > DESCRIPTION_CHARS {
-            break;
+    let (mut line, mut words) = (String::new(), words.peekable());
+    while let Some(word) = words.next().filter(|_| line.len() <= DESCRIPTION_CHARS) {
+        let short = String::from_iter(word.as_ref().chars().take(DESCRIPTION_CHARS));
+        // A single word may be a description, such as the label of an action.
+        let is_alone = line.is_empty() && words.peek().is_none();
+        line.extend((!line.is_empty()).then_some(' '));
+        if word.as_ref().lines().nth(SCRIPT_LINES).is_some() {
+            line += "(script)";
+        } else if is_alone || !short.is_empty() && !short.contains(char::is_whitespace) {
+            line += &short;
+        } else {
+            line += &format!("'{}'", short.replace('\'', r"'\''"));
         }
-        if !line.is_empty() {
-            line.push(' ');
-        }
-        let is_script = word.as_ref().lines().nth(SCRIPT_LINES).is_some();
-        line.extend(
-            if is_script { "(script)" } else { word.as_ref() }.chars().take(DESCRIPTION_CHARS),
-        );
     }
     printable(&line)
 }

@@ -12,7 +12,6 @@ mod node_console;
 pub(crate) mod node_log;
 mod presenter;
 mod progress_text;
-mod reader;
 mod screen;
 mod served_work;
 pub(crate) mod stderr;
@@ -33,7 +32,6 @@ use mesh_events::{Event, Events};
 use mesh_protocol::peer::PeerId;
 pub(crate) use node_console::NodeConsole;
 use parking_lot::Mutex;
-pub(crate) use reader::{Reader, worded};
 use screen::Screen;
 use ticker::Ticker;
 

@@ -3,6 +3,7 @@
 
 pub(crate) mod closing;
 mod lease_times;
+mod live;
 pub(crate) mod report;
 mod sent;
 pub(crate) mod statistics;
@@ -16,12 +17,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mesh_events::{Event, Events};
-use mesh_node::leasing::saved_history;
+use mesh_node::leasing::{OwnCommands, saved_history};
 use mesh_protocol::name::ThunkName;
 use mesh_store::Store;
 use parking_lot::Mutex;
 
 use self::closing::Closing;
+use self::live::Live;
 use self::report::{BuildFacts, Report, Traffic, check_destinations};
 use self::sent::{Sent, SentLedger};
 use self::timeline::{TimelineWriter, Totals};
@@ -31,6 +33,7 @@ use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
 use crate::record::{Entry, Record, Setting, Summary, Unit};
+use crate::ui::command_line;
 
 /// Minimum interval between two readings of the idle time, which the kernel counts in steps of 10 ms.
 const IDLE_READ_EVERY: Duration = Duration::from_millis(20);
@@ -49,6 +52,7 @@ struct Books {
     /// True if work that arrives after the record was closed begins another one.
     is_series: bool,
     timeline: Option<TimelineWriter>,
+    live: Live,
     trace: Option<(PathBuf, Trace)>,
     report: Option<(PathBuf, Traffic)>,
     ledger: SentLedger,
@@ -102,6 +106,7 @@ impl Account {
             closed: None,
             is_series: false,
             timeline: None,
+            live: Live::default(),
             trace: args.trace.clone().map(|path| {
                 let history = home::directory().map(|home| saved_history(&home));
                 (path, Trace::new(now, setting.slots, history.unwrap_or_default()))
@@ -135,20 +140,17 @@ impl Account {
         books.is_series
     }
 
-    /// Shows the steps that run in this process.
-    pub(crate) fn show_here(&self, names: &[String]) {
-        let books = &mut *self.0.lock();
-        books
-            .timeline
-            .iter_mut()
-            .filter(|_| books.closed.is_none())
-            .for_each(|it| it.show_here(names));
-    }
-
     /// Returns the receiver of the session's events.
     pub(crate) fn events(&self) -> Events {
         let books = Arc::clone(&self.0);
-        let mut events = Events::new(move |event| books.lock().add(event));
+        let mut events = Events::new(move |event| {
+            let mut locked = books.lock();
+            locked.add(event);
+            if locked.live.needs_thread() {
+                let books = Arc::downgrade(&books);
+                live::follow(move || books.upgrade()?.lock().show_progress());
+            }
+        });
         events.lists_files = self.0.lock().report.is_some();
         events
     }
@@ -222,7 +224,8 @@ impl Books {
             event,
             Event::Started(..)
                 | Event::Ended(..)
-                | Event::CommandStarted(_)
+                | Event::CommandStarted(..)
+                | Event::CommandDropped(_)
                 | Event::CommandEnded(_)
         );
         if is_edge && self.idle_read.is_none_or(|at| now - at >= IDLE_READ_EVERY) {
@@ -234,13 +237,39 @@ impl Books {
         }
         for entry in self.record.add(now, event) {
             self.trace.iter_mut().for_each(|(_, trace)| trace.add(now, &entry));
-            if let (Entry::Run(run), Some(timeline)) = (&entry, &mut self.timeline) {
-                timeline.add(run);
+            let Some(timeline) = &mut self.timeline else { continue };
+            match entry {
+                Entry::Run(run) => timeline.add(&run),
+                Entry::ReusedThunk(name) => {
+                    self.record.description(name).iter().for_each(|it| timeline.add_cached(it))
+                }
+                Entry::ReusedCommand(argv) => timeline.add_cached(&command_line(argv.iter())),
+                Entry::Local(..) => {}
             }
         }
-        if let Some(timeline) = self.timeline.as_mut().filter(|_| is_edge) {
-            timeline.show_progress(now, || Totals::of(self.record.counts()));
+        let Some(timeline) = &mut self.timeline else { return };
+        match event {
+            Event::WatchedCall { argv, reused: Some(_), .. } => {
+                timeline.add_cached(&command_line(argv.iter()))
+            }
+            Event::TestConcluded(test) if test.cached => timeline.add_cached(&test.name),
+            _ if is_edge => timeline.create(),
+            _ => return,
         }
+        self.live.record_change();
+    }
+
+    /// Writes the counts of a session that runs. Returns the commands that run here, or `None` after its end.
+    fn show_progress(&mut self) -> Option<(PathBuf, OwnCommands)> {
+        let has_changed = self.live.take_change(self.closed.is_none())?;
+        let (timeline, runs) = (self.timeline.as_mut()?, &self.record.runs);
+        if has_changed {
+            timeline
+                .show_progress(Totals::of(self.record.counts()), runs.commands().map(|it| it.0));
+        }
+        let named =
+            runs.commands().map(|(text, start)| (timeline.redacted(text), start.elapsed().into()));
+        Some((timeline.home().to_owned(), OwnCommands::new(runs.commands().len(), named)))
     }
 
     fn reopen(&mut self, closed: Instant, now: Instant) {

@@ -20,7 +20,6 @@ use crate::error::CliError;
 use crate::record::elapsed::Parts;
 use crate::record::saving::{Speeds, saving_text};
 use crate::record::summary::{Counts, Summary, ToolCounts, Unit, add_reason};
-use crate::ui::Reader;
 use crate::ui::escaped;
 
 /// Names of further files in the home.
@@ -93,13 +92,13 @@ impl CommandCounts {
         self.elsewhere += other.elsewhere;
     }
 
-    fn lines(self, name: &str, reader: Reader) -> impl Iterator<Item = String> {
+    fn lines(self, name: &str) -> impl Iterator<Item = String> {
         let all = self.reused + self.here + self.elsewhere;
         let lines = [
             row(name, all, 0),
-            row(reader.choose("  cached", "  reused"), self.reused, all),
+            row("  cached", self.reused, all),
             row("  run here", self.here, all),
-            row(reader.choose("  on other machines", "  run on members"), self.elsewhere, all),
+            row("  on other machines", self.elsewhere, all),
         ];
         lines.into_iter().filter(move |_| all > 0)
     }
@@ -172,62 +171,44 @@ impl Statistics {
     }
 
     /// Formats the totals as a table.
-    pub(crate) fn lines(&self, store: StoreSize, reader: Reader) -> Vec<String> {
-        let (steps, cached) = reader.choose(("steps", "cached"), ("thunks", "reused"));
-        let (uncacheable, width) = reader.choose(("not cacheable", 15), ("local", 8));
+    pub(crate) fn lines(&self, store: StoreSize) -> Vec<String> {
         let row = |name, count| row(name, count, self.thunks);
         let mut lines = vec![
             format!("{:<20}{:>8}", "builds", self.builds),
             format!("{:<20}{:>8}", "time saved", saving_text(self.saved_ms)),
-            format!("{:<20}{:>8}", steps, self.thunks),
-            row(
-                reader.choose("  cached here", "  reused, own"),
-                self.reused.saturating_sub(self.learned),
-            ),
-            row(reader.choose("  cached by others", "  reused, members'"), self.learned),
+            format!("{:<20}{:>8}", "steps", self.thunks),
+            row("  cached here", self.reused.saturating_sub(self.learned)),
+            row("  cached by others", self.learned),
             row("  run here", self.executed.saturating_sub(self.elsewhere)),
-            row(reader.choose("  on other machines", "  run on members"), self.elsewhere),
+            row("  on other machines", self.elsewhere),
             row("  failed", self.failed),
-            format!(
-                "{:<20}{:>8}",
-                reader.choose("tied to their path", "path-bound"),
-                self.path_bound.values().sum::<u64>()
-            ),
+            format!("{:<20}{:>8}", "tied to their path", self.path_bound.values().sum::<u64>()),
         ];
         lines.extend(frequent(&self.path_bound));
         if self.watched_count > 0 {
             let (count, reused) = (self.watched_count, self.watched_reused);
-            lines.push(format!(
-                "{:<20}{count:>8}  {reused} {cached}",
-                reader.choose("recorded steps", "watched calls")
-            ));
+            lines.push(format!("{:<20}{count:>8}  {reused} cached", "recorded steps"));
             lines.extend(frequent(&self.watched));
         }
-        lines.push(format!(
-            "{:<20}{:>8}",
-            reader.choose("not cacheable", "local calls"),
-            self.local_count
-        ));
+        lines.push(format!("{:<20}{:>8}", "not cacheable", self.local_count));
         lines.extend(frequent(&self.local));
-        lines.extend(self.commands.lines("commands", reader));
+        lines.extend(self.commands.lines("commands"));
         lines.extend(frequent(&self.not_remembered));
-        lines.extend(self.tests.lines("tests", reader));
+        lines.extend(self.tests.lines("tests"));
         let mut tools: Vec<_> = self.tools.iter().collect();
         tools.sort_by_key(|(_, counts)| std::cmp::Reverse(counts.run + counts.reused));
         if !tools.is_empty() {
-            lines.push(format!("{:<20}{steps:>8}{cached:>14}{uncacheable:>width$}", "tools"));
+            lines.push(format!(
+                "{:<20}{:>8}{:>14}{:>15}",
+                "tools", "steps", "cached", "not cacheable"
+            ));
         }
         for (tool, ToolCounts { run, reused, local }) in tools.into_iter().take(TOOLS_SHOWN) {
             let thunks = run + reused;
             let share = percent(*reused, thunks);
-            lines.push(format!("  {tool:<18}{thunks:>8}{reused:>7}{share:>7}{local:>width$}"));
+            lines.push(format!("  {tool:<18}{thunks:>8}{reused:>7}{share:>7}{local:>15}"));
         }
-        lines.push(format!(
-            "{}     {} of {}",
-            reader.choose("cache", "store"),
-            size(store.bytes),
-            size(store.quota_bytes)
-        ));
+        lines.push(format!("cache     {} of {}", size(store.bytes), size(store.quota_bytes)));
         lines
     }
 }
@@ -332,8 +313,7 @@ mod tests {
         statistics.add(&summary, 1);
         statistics.add(&summary, 0);
         assert_eq!((statistics.builds, statistics.thunks, statistics.local_count), (1, 8, 6));
-        let lines =
-            statistics.lines(StoreSize { bytes: 1 << 30, quota_bytes: 20 << 30 }, Reader::Person);
+        let lines = statistics.lines(StoreSize { bytes: 1 << 30, quota_bytes: 20 << 30 });
         assert_eq!(lines[3], "  cached here              6   75 %");
         let wanted = [
             "not cacheable              6",

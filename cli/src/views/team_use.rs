@@ -13,7 +13,7 @@ use crate::commands::counted;
 pub(crate) struct TeamUse(CacheUse);
 
 impl TeamUse {
-    /// Returns `None` unless a node runs that knows the question.
+    /// Returns `None` unless a node runs.
     pub(crate) fn of(home: &Path) -> Option<Self> {
         mesh_node::control::cache_use(home).map(Self)
     }

@@ -230,9 +230,9 @@ impl Trace {
             args["remembered"] = json!(true);
         }
         match end {
-            RunEnd::Finished { usage, has_succeeded, outputs } => {
+            RunEnd::Finished { usage, failure, outputs } => {
                 args["outputs"] = outputs.iter().map(|output| self.output_number(output)).collect();
-                args["succeeded"] = json!(has_succeeded);
+                args["succeeded"] = json!(failure.is_none());
                 args["run_us"] = json!(usage.wall_time.us());
                 args["cpu_us"] = json!(usage.cpu_time.us());
                 args["memory_bytes"] = json!(usage.memory_peak_bytes);

@@ -36,9 +36,7 @@ pub enum LeaseUpdate {
     /// A remote result was audited on this machine.
     Checked(ThunkName),
     /// Another member received a lease. It starts the thunk when it has the inputs.
-    Leased(ThunkName),
-    /// The member that received it. Nodes of release 0.1.0 do not send this.
-    LeasedTo(ThunkName, PeerId),
+    Leased(ThunkName, PeerId),
 }
 
 /// Times of a lease that another member ran, by the clock of this node.

@@ -70,8 +70,10 @@ pub enum Event {
     /// A call of a build has been recorded, or has repeated the result of a run with this usage.
     WatchedCall { argv: Vec<String>, text: String, reused: Option<Usage>, outputs: Vec<PathBuf> },
 
-    /// A command has got a core of this machine.
-    CommandStarted(WorkId),
+    /// A command with these words has got a core of this machine.
+    CommandStarted(WorkId, Vec<String>),
+    /// It has left that core without an end.
+    CommandDropped(WorkId),
     /// A command is offered as this thunk.
     CommandOffered(WorkId, ThunkName),
     /// A member has received a command with these variables and files. Only if [`Events::lists_files`].

@@ -164,6 +164,15 @@ impl Pool {
         let (members, omitted_members) = facts.members();
         let steps =
             steps.iter().map(|(peer, step)| facts.step(peer.unwrap_or(own), step, describe));
+        let commands = node.leasing().commands.current().into_iter().flat_map(|it| it.named);
+        let steps = steps.chain(commands.map(|(text, age)| StepRow {
+            text,
+            mark: facts.mark(own),
+            stage: "runs".to_owned(),
+            member: Some(facts.name(own)),
+            reason: None,
+            age_s: age.s(),
+        }));
         let saved_ms = ledger.total().saved(cores()).ms();
         let withdrawals = node.leasing().notices().await.withdrawals;
         let warnings = withdrawals.iter().map(ToString::to_string).collect();

@@ -31,7 +31,7 @@ use mesh_protocol::disclosure::{Audience, Readers};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::sched::offload::Slots;
+use mesh_protocol::sched::credit::Ledger;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Cohort, MeshId, Roles, Ticket, TicketId};
@@ -46,19 +46,20 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-pub use serve::{
-    NodeNotice, ServeError, ServeOptions, serve, serve_beside, serve_describing, with_home_locked,
-};
+pub use serve::{NodeNotice, ServeError, ServeOptions, serve, with_home_locked};
 pub use session::BuildSession;
 pub use shutdown::{EndReason, Lifetime, take_last_warning};
 pub use status::{LeaseCounts, NodeStatus, PeerStatus, RecordCounts};
 pub use subscription::Subscription;
 use thiserror::Error;
 
+use crate::leasing::OwnCommands;
 use crate::net::membership::Membership;
 pub use crate::net::membership::TicketInfo;
 pub use crate::net::swarm::{Details, MemberDetails, MemberInfo, Presence, RevokedBy};
-use crate::submissions::SubmissionInfo;
+use crate::owner::Rest;
+use crate::records::CopyCounts;
+use crate::submissions::{SubmissionInfo, UploadInfo};
 
 /// Version of the messages. Must be raised whenever one changes, which a test of their bytes
 /// detects.
@@ -106,17 +107,16 @@ pub enum Request {
     Forget(PeerId),
     /// Return the status of the node.
     Status,
-    /// Stop running thunks for others, or resume.
-    Pause(bool),
+    /// Stop running thunks for others for this time from now on. [`Span::ZERO`] resumes, and [`Span::MAX`] has no end.
+    Pause(Span),
     /// Find the members that have an object. For a thunk, find its reduction too.
     Find(RecordKey),
     /// Fetch an object, or the reduction of a thunk with its outputs, from any member.
     Bring(RecordKey),
     /// Publish these objects, which a person added to the store. At most [`limits::STORED_NAMES`].
     Stored(Vec<Digest>),
-    /// Run the thunks of a build with these workers and [builders](Audience::builders). The connection continues as a
-    /// [`BuildSession`].
-    Build(Box<Audience>, Option<Vec<String>>),
+    /// Run the thunks of a build with these workers. The connection continues as a [`BuildSession`].
+    Build(Box<Audience>),
     /// Stop the node.
     Stop,
     /// Hand a job that is in the store to its keepers.
@@ -129,10 +129,10 @@ pub enum Request {
     Dismiss(PeerId),
     /// Forward the queries of a thunk. The connection continues as an [`Answerer`].
     Answer(ThunkName),
-    /// Return the use of the cache by the team, as [`Reply::Details`].
+    /// Return the use of the cache by the team.
     CacheUse,
-    /// Return the number of slots of the connected workers.
-    Width,
+    /// Return the number of slots of the connected workers that a project admits.
+    Width(Box<Audience>),
     /// Return the [`Details`] of the node and its members.
     Details,
     /// Redeem another ticket of the node's mesh, under a new name if there is one.
@@ -148,27 +148,25 @@ pub enum Request {
         /// True to reply only when other members keep them.
         is_urgent: bool,
     },
-    /// Stop running thunks for others for this time.
-    PauseFor(Span),
-    /// Return the node's [`Rest`](crate::owner::Rest), if it has one, as [`Reply::Details`].
+    /// Return the node's [`Rest`], if it has one.
     Rest,
-    /// Return the node's [`Ledger`](mesh_protocol::sched::credit::Ledger), as [`Reply::Details`].
+    /// Return the node's [`Ledger`].
     Credit,
     /// Watch the pool. The connection continues as a [`Subscription`].
     Watch,
-    /// Like [`Request::Width`], for a build that chooses its workers.
-    WidthFor(Box<Audience>),
-    /// Return the running [uploads](crate::submissions::UploadInfo) of a job, as [`Reply::Details`].
+    /// Return the running [uploads](crate::submissions::UploadInfo) of a job.
     Uploads(SubmissionId),
     /// Have these members keep the results that the memo has under a name.
     ShareResults(ThunkName, Readers),
     /// Withdraw the results of these runs from all members. At most [`limits::WITHDRAWN_KEPT`].
     WithdrawResults(Vec<RunMark>),
     /// Hand over the results that only this node has, within this time, because it is about to stop. Returns the
-    /// [`CopyCounts`](crate::records::CopyCounts), as [`Reply::Details`].
+    /// [`CopyCounts`].
     HandOver(Span),
     /// Withdraw the results of a thunk that differ from the one in the memo, or all without one. The reply does not wait.
     WithdrawOtherResults(ThunkName),
+    /// Count these commands among the work of this machine.
+    Running(OwnCommands),
 }
 
 /// Reply of a node.
@@ -195,9 +193,19 @@ pub enum Reply {
     /// The jobs that the node owns or keeps.
     Submissions(Vec<SubmissionInfo>),
     /// Slots of the connected workers.
-    Width(Slots),
-    /// The [`Details`], or another answer that may grow, as JSON.
-    Details(String),
+    Width(u32),
+    /// Details of the node and its members.
+    Details(Box<Details>),
+    /// The reason why the node accepts no thunks, if it has one.
+    Rest(Option<Rest>),
+    /// The work that the node has given and used.
+    Credit(Ledger),
+    /// The use of the cache by the team.
+    CacheUse(CacheUse),
+    /// The running uploads of a job.
+    Uploads(Vec<UploadInfo>),
+    /// The state of the copies afterwards.
+    HandedOver(CopyCounts),
     /// True if the ticket was redeemed, false if it had nothing new; or the reason for the failure.
     Redeemed(Result<bool, String>),
     /// Shared results, which are now in the store, each after the id and the name of its publisher.
@@ -315,7 +323,7 @@ pub fn withdraw(
 /// Returns the use of the cache by the team; `None` unless a node runs.
 pub fn cache_use(home: &Path) -> Option<CacheUse> {
     match ask(home, &Request::CacheUse) {
-        Ok(Some(Reply::Details(json))) => serde_json::from_str(&json).ok(),
+        Ok(Some(Reply::CacheUse(totals))) => Some(totals),
         _ => None,
     }
 }

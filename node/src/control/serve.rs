@@ -140,26 +140,8 @@ pub enum ServeError {
 
 /// Runs a node until a request on the socket, SIGINT or SIGTERM stops it. `prepare` returns the
 /// membership; it is called when no other node is running in this home.
-pub async fn serve(
-    options: ServeOptions,
-    prepare: impl FnOnce(&Path) -> Result<Option<Membership>, MembershipError>,
-    notify: impl FnMut(NodeNotice),
-) -> Result<(), ServeError> {
-    serve_describing(options, |name, _| name.to_string(), prepare, notify).await
-}
-
-/// Like [`serve`], with the function that describes thunks to users who watch the pool.
-pub async fn serve_describing(
-    options: ServeOptions,
-    describe: Describe,
-    prepare: impl FnOnce(&Path) -> Result<Option<Membership>, MembershipError>,
-    notify: impl FnMut(NodeNotice),
-) -> Result<(), ServeError> {
-    serve_beside(options, describe, prepare, notify, |_| async {}).await
-}
-
-/// Like [`serve_describing`], with a task that runs beside the node until that ends.
-pub async fn serve_beside<F: Future<Output = ()> + Send + 'static>(
+/// `describe` names thunks for users who watch the pool, and `task` runs beside the node until that ends.
+pub async fn serve<F: Future<Output = ()> + Send + 'static>(
     options: ServeOptions,
     describe: Describe,
     prepare: impl FnOnce(&Path) -> Result<Option<Membership>, MembershipError>,
@@ -439,12 +421,10 @@ async fn serve_connection(
     let patience = request.patience();
     let is_last = request == Request::Stop;
     let (is_build, audience) = match &request {
-        Request::Build(audience, builders) => {
-            let is_choosy = audience.has_lists() || audience.has_volunteers || builders.is_some();
-            (
-                true,
-                is_choosy.then(|| Audience { builders: builders.clone(), ..(**audience).clone() }),
-            )
+        Request::Build(audience) => {
+            let is_choosy =
+                audience.has_lists() || audience.has_volunteers || audience.builders.is_some();
+            (true, is_choosy.then(|| (**audience).clone()))
         }
         _ => (false, None),
     };
@@ -488,22 +468,17 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
     let handle = node.swarm();
     match request {
         Request::Peers => Reply::Peers(peers(handle).await),
-        Request::Width => width(node, &Audience::default()).await,
-        Request::WidthFor(audience) => width(node, &audience).await,
-        Request::Details => details(&membership_details(node).await),
-        Request::Rest => details(&node.owner().rest()),
-        Request::Credit => details(&node.leasing().credit().ledger()),
-        Request::PauseFor(time) => match node.owner().pause_for(time).await {
+        Request::Width(audience) => width(node, &audience).await,
+        Request::Details => Reply::Details(Box::new(membership_details(node).await)),
+        Request::Rest => Reply::Rest(node.owner().rest()),
+        Request::Credit => Reply::Credit(node.leasing().credit().ledger()),
+        Request::Pause(time) => match node.owner().pause_for(time).await {
             Ok(()) => Reply::Done,
             Err(error) => {
-                Reply::Full(format!("the pause ends with the node: cannot save it: {error}"))
+                Reply::Full(format!("the change ends with the node: cannot save it: {error}"))
             }
         },
         Request::Redeem(ticket, name) => Reply::Redeemed(handle.redeem(*ticket, name).await),
-        Request::Pause(paused) => {
-            node.owner().pause(paused).await;
-            Reply::Done
-        }
         Request::Status => Reply::Status(Box::new(NodeStatus::of(node, metrics).await)),
         Request::Invite { roles, uses, life_s } => {
             let mut ticket = handle.invite(roles, uses, Span::from_s(life_s)).await;
@@ -551,7 +526,11 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             tokio::spawn(node.records().clone().withdraw_others(thunk));
             Reply::Done
         }
-        Request::HandOver(time) => details(&node.hand_over(time).await),
+        Request::Running(commands) => {
+            node.leasing().commands.record(commands);
+            Reply::Done
+        }
+        Request::HandOver(time) => Reply::HandedOver(node.hand_over(time).await),
         Request::Stored(names) => {
             node.records().publish_put(names).await;
             Reply::Done
@@ -560,7 +539,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             Ok(refusals) => Reply::Submitted(refusals),
             Err(error) => Reply::Failed(error.to_string()),
         },
-        Request::Uploads(id) => details(&node.submissions().uploads(id)),
+        Request::Uploads(id) => Reply::Uploads(node.submissions().uploads(id)),
         Request::Submissions => Reply::Submissions(node.submissions().list()),
         Request::RemoveSubmission(id) => {
             node.submissions().remove(id).await;
@@ -570,7 +549,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             handle.dismiss(peer).await;
             Reply::Done
         }
-        Request::CacheUse => details(&node.records().cache_use().await),
+        Request::CacheUse => Reply::CacheUse(node.records().cache_use().await),
         Request::Answer(_) | Request::Build(..) | Request::Watch | Request::Stop => Reply::Done,
     }
 }
@@ -582,13 +561,9 @@ async fn width(node: &Node, audience: &Audience) -> Reply {
     let connected = peers.members.iter().filter(|it| it.is_connected && it.works_for(audience));
     let new = Vec::from_iter(connected.filter(|it| !known.contains_key(&it.peer)).cloned());
     for (peer, slots) in node.activity().slots_of(new).await {
-        known.entry(peer).or_insert((slots, 0));
+        known.entry(peer).or_insert(slots);
     }
-    Reply::Width(peers.width_for(&known, audience))
-}
-
-fn details(answer: &impl serde::Serialize) -> Reply {
-    serde_json::to_string(answer).map_or_else(|it| Reply::Failed(it.to_string()), Reply::Details)
+    Reply::Width(peers.width(&known, audience))
 }
 
 async fn membership_details(node: &Node) -> Details {

@@ -95,13 +95,8 @@ pub struct BuildSession {
 impl BuildSession {
     /// Opens a session with the node of a home; `None` if none is running. Must be called in a
     /// tokio runtime.
-    pub async fn open(home: &Path) -> Result<Option<Self>, AskError> {
-        Self::open_for(home, &Audience::default()).await
-    }
-
-    /// Like [`BuildSession::open`], for a build that chooses its workers.
-    pub async fn open_for(home: &Path, audience: &Audience) -> Result<Option<Self>, AskError> {
-        let request = Request::Build(Box::new(audience.clone()), audience.builders.clone());
+    pub async fn open(home: &Path, audience: &Audience) -> Result<Option<Self>, AskError> {
+        let request = Request::Build(Box::new(audience.clone()));
         Ok(connect(home, &request).await?.map(Self::over))
     }
 

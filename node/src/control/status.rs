@@ -7,7 +7,6 @@ use mesh_protocol::disclosure::Audience;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::burst::Backlog;
-use mesh_protocol::sched::offload::Slots;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::reputation::Fault;
 use mesh_protocol::sched::sharing::SharingLimit;
@@ -234,22 +233,12 @@ impl super::MemberInfo {
 }
 
 impl Peers {
-    /// Returns the slots of the available workers. With each claim, a worker tells its cores, and how many it gives.
-    pub fn width(&self, known: &BTreeMap<PeerId, (u32, u32)>) -> Slots {
-        self.width_for(known, &Audience::default())
-    }
-
-    /// Like [`Peers::width`], for the workers that a project admits.
-    pub fn width_for(&self, known: &BTreeMap<PeerId, (u32, u32)>, audience: &Audience) -> Slots {
+    /// Returns the slots of the available workers that a project admits. With each claim, a worker tells its cores.
+    pub(super) fn width(&self, known: &BTreeMap<PeerId, u32>, audience: &Audience) -> u32 {
         let each = self.members.iter().filter(|it| it.works_for(audience)).map(|it| {
-            let (cores, given) = *known.get(&it.peer).unwrap_or(&(UNKNOWN_WORKER_SLOTS, 0));
-            let cores_max =
-                if it.roles == Roles::VOLUNTEER { limits::VOLUNTEER_CORES } else { u32::MAX };
-            (cores.min(cores_max), given)
+            let cores = *known.get(&it.peer).unwrap_or(&UNKNOWN_WORKER_SLOTS);
+            if it.roles == Roles::VOLUNTEER { cores.min(limits::VOLUNTEER_CORES) } else { cores }
         });
-        Slots {
-            total: each.clone().map(|(cores, _)| cores).fold(0, u32::saturating_add) as usize,
-            fewest: each.map(|(_, given)| given as usize).min().unwrap_or_default(),
-        }
+        each.fold(0, u32::saturating_add)
     }
 }

@@ -275,8 +275,8 @@ impl Executors {
                 self.advance(name, input)?.has_started = end.is_ok();
                 self.events.emit(&Event::Ended(name, end));
             }
-            LeasingEvent::Update(LeaseUpdate::Leased(name)) => _ = self.advance(name, Input::Sent),
-            LeasingEvent::Update(LeaseUpdate::LeasedTo(name, to)) => {
+            LeasingEvent::Update(LeaseUpdate::Leased(name, to)) => {
+                self.advance(name, Input::Sent);
                 let thunk = &self.runs.get(self.by_name.get(&name)?)?.thunk;
                 self.events.emit(&Event::Sent(name, Arc::clone(thunk), to));
             }

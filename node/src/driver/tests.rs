@@ -234,7 +234,7 @@ async fn a_worker_may_fetch_inputs_before_thunks_run_here() {
     let before = tokio::time::Instant::now();
     let (name, demand) = world.demand("a").await;
     world.ready().await;
-    let leased = LeasingEvent::Update(LeaseUpdate::Leased(name));
+    let leased = LeasingEvent::Update(LeaseUpdate::Leased(name, PeerId([1; 32])));
     world.events.send(leased).await.unwrap();
     assert!(demand.await.unwrap());
     assert!(before.elapsed() >= limits::LEASED_FALLBACK.into());

@@ -15,8 +15,8 @@ use mesh_protocol::sched::member::{self, CoreLimits, Effect, Member, Settings};
 use mesh_protocol::sched::sharing::Treatment;
 use mesh_protocol::sched::{claim, lease, twins};
 use mesh_protocol::time::Time;
+use mesh_protocol::wire::claim::Capabilities;
 use mesh_protocol::wire::claim::FromRequester;
-use mesh_sandbox::query::has_queries;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -88,9 +88,9 @@ impl LeasingLoop {
         // Must exceed all offer numbers from before a restart of this node.
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
         let first_offer = u64::try_from(since.as_micros()).unwrap_or(0);
-        let settings = Settings::of(parts.capabilities, parts.seed);
-        let (member, runs_commands) =
-            (Member::new(&settings, parts.policy, first_offer), engine.can_watch());
+        let capabilities = Capabilities { runs_commands: engine.can_watch(), ..parts.capabilities };
+        let member =
+            Member::new(&Settings::of(capabilities, parts.seed), parts.policy, first_offer);
         let executor = ThunkExecutor {
             store,
             engine,
@@ -112,11 +112,10 @@ impl LeasingLoop {
                 verifier,
                 transfers: executor.transfers.clone(),
                 inbox,
-                runs_commands,
             },
 
             watcher: parts.watcher,
-            member: if runs_commands { member } else { member.without_commands() },
+            member,
             overseer: Overseer::new(
                 executor.clone(),
                 credit.clone(),
@@ -378,7 +377,7 @@ impl LeasingLoop {
         match message {
             LeasingRequest::Ready { run, name, thunk, level } => {
                 let run = self.requester.runs.add(client, run, name);
-                self.on_ready(client, name, lease::Input::Ready { run, name, thunk, level });
+                self.on_ready(client, lease::Ready::new(run, name, thunk, level));
             }
             LeasingRequest::Levels(levels) => {
                 let runs = &self.requester.runs;
@@ -486,17 +485,6 @@ impl LeasingLoop {
     }
 
     pub(super) fn lease(&mut self, input: lease::Input) {
-        if let lease::Input::Ready { run, ref thunk, .. } = input {
-            if has_queries(thunk) {
-                self.handle_input(member::Input::Lease(lease::Input::Command(run)));
-            }
-            if self.requester.runs.is_of_guest(run) {
-                self.handle_input(member::Input::Lease(lease::Input::Guest(run)));
-            }
-            if self.requester.runs.is_final(run) {
-                self.handle_input(member::Input::Lease(lease::Input::Final(run)));
-            }
-        }
         self.handle_input(member::Input::Lease(input));
     }
 
@@ -583,11 +571,7 @@ fn perform_for_twin(node: &mut LeasingLoop, effect: twins::Effect<Request>) {
         twins::Effect::Withdraw(run) => node.lease(lease::Input::Stop(run)),
         twins::Effect::Resume(run, (client, name, thunk, level)) => {
             let Ok(Some(known)) = in_place(|| node.executor.store.find_reduction(name)) else {
-                return node.lease_ready(
-                    client,
-                    lease::Input::Ready { run, name, thunk, level },
-                    None,
-                );
+                return node.lease_ready(client, lease::Ready::new(run, name, thunk, level), None);
             };
             let learned = LeasingEvent::Learned(name, Arc::new(known.outputs.clone()), None);
             node.requester.runs.send_event(client, learned);

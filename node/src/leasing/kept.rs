@@ -8,7 +8,7 @@ use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::relocation::is_converted;
 use mesh_protocol::sched::custody::OutputPolicy;
-use mesh_protocol::sched::lease::{Input, Leases, OutputCopy, SessionId, Wish};
+use mesh_protocol::sched::lease::{Leases, OutputCopy, Ready, SessionId, Wish};
 use mesh_protocol::thunk::{OutputObject, Reduction};
 use mesh_protocol::wire::claim::KeptOutputs;
 use mesh_store::Store;
@@ -98,29 +98,28 @@ impl LeasingLoop {
     }
 
     /// Passes a ready thunk to the lease machine, unless another build's run of it has a lease.
-    pub(super) fn lease_ready(&mut self, client: ClientId, ready: Input, known_at: Option<PeerId>) {
-        if let Input::Ready { run, name, thunk, level } = &ready {
-            let runs = &mut self.requester.runs;
-            // A command reads the files of its own driver, and a guest may be frozen for hours.
-            if !mesh_sandbox::query::has_queries(thunk)
-                && !runs.is_of_guest(*run)
-                && runs.twins.add(*name, *run, (client, *name, Arc::clone(thunk), *level))
-            {
-                return runs.repeat_start(*name);
-            }
-            if let Some(mut audience) = self.overseer.audience(client).cloned() {
-                if audience.has_volunteers && mesh_sandbox::query::has_queries(thunk) {
-                    // Such a job reads files of this machine on demand, and no second run would have its outputs.
-                    Arc::make_mut(&mut audience).has_volunteers = false;
-                }
-                self.lease(Input::Audience(*run, audience));
-            }
-            let known_at = known_at.or_else(|| self.keeper_of(client, *name));
-            let wish = Wish { outputs: self.output_policy(client), known_at };
-            self.lease(Input::Wish(*run, wish));
-            self.lease(Input::Session(*run, SessionId(client.0)));
+    pub(super) fn lease_ready(&mut self, client: ClientId, ready: Ready, known_at: Option<PeerId>) {
+        let (Ready { run, name, level, .. }, runs) = (&ready, &mut self.requester.runs);
+        let is_command = mesh_sandbox::query::has_queries(&ready.thunk);
+        let (is_guest, is_final) = (runs.is_of_guest(*run), runs.is_final(*run));
+        // A command reads the files of its own driver, and a guest may be frozen for hours.
+        if !is_command
+            && !is_guest
+            && runs.twins.add(*name, *run, (client, *name, Arc::clone(&ready.thunk), *level))
+        {
+            return runs.repeat_start(*name);
         }
-        self.lease(ready);
+        let mut audience = self.overseer.audience(client).cloned();
+        if let Some(audience) = audience.as_mut().filter(|it| it.has_volunteers && is_command) {
+            // Such a job reads files of this machine on demand, and no second run would have its outputs.
+            Arc::make_mut(audience).has_volunteers = false;
+        }
+        let known_at = known_at.or_else(|| self.keeper_of(client, *name));
+        let wish = Wish { outputs: self.output_policy(client), known_at };
+        let session = Some(SessionId(client.0));
+        self.lease(
+            Ready { wish, audience, session, is_final, is_command, is_guest, ..ready }.into(),
+        );
     }
 
     /// Returns the workers whose results a driver leases again instead of fetching them.

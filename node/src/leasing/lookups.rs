@@ -16,7 +16,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::relocation::is_second_key;
-use mesh_protocol::sched::lease::{Input, Leases};
+use mesh_protocol::sched::lease::Ready;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Time;
 use mesh_store::Store;
@@ -84,8 +84,8 @@ struct Lookup {
     /// Member to ask before the others.
     first: Option<PeerId>,
     second_key: Option<ThunkName>,
-    /// The [`Input::Ready`] that waits for it.
-    ready: Option<Input>,
+    /// The run that waits for it.
+    ready: Option<Ready>,
     /// Set by its task when only the outputs are missing.
     is_found: Arc<AtomicBool>,
     /// Time when its task began.
@@ -168,12 +168,12 @@ impl LeasingLoop {
     }
 
     /// Passes a ready thunk on to the lease machine, now or after its look-up.
-    pub(super) fn on_ready(&mut self, client: ClientId, name: ThunkName, ready: Input) {
+    pub(super) fn on_ready(&mut self, client: ClientId, ready: Ready) {
+        let name = ready.name;
         let is_promising = self.lookups.patience.get(&client).is_none_or(Patience::is_left);
-        let is_new = |(leases, thunk)| Leases::reads_new_output(leases, self.now(), thunk);
-        let thunk = if let Input::Ready { thunk, .. } = &ready { Some(&**thunk) } else { None };
-        let is_promising = is_promising
-            && !(self.lookups.is_slow && self.member.leases().zip(thunk).is_some_and(is_new));
+        let is_new =
+            || self.member.leases().is_some_and(|it| it.reads_new_output(self.now(), &ready.thunk));
+        let is_promising = is_promising && !(self.lookups.is_slow && is_new());
         let may_wait = |it: &&mut Lookup| it.ready.is_none() && is_promising;
         let Some(lookup) = self.lookups.held.get_mut(&(client, name)).filter(may_wait) else {
             return self.lease_ready(client, ready, None);
@@ -205,9 +205,9 @@ impl LeasingLoop {
         if is_second_key(name) {
             self.requester.runs.send_event(client, LeasingEvent::LookedUp(name));
         }
-        if let Some(ready @ Input::Ready { run, .. }) =
+        if let Some(ready) =
             self.lookups.held.remove(&(client, name)).and_then(|lookup| lookup.ready)
-            && self.requester.runs.name(run).is_some()
+            && self.requester.runs.name(ready.run).is_some()
         {
             self.lookups.patience.entry(client).or_default().miss(misses);
             self.lease_ready(client, ready, known_at);

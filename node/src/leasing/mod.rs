@@ -21,14 +21,15 @@
 mod checks;
 pub mod client;
 mod compose;
-pub(crate) mod early_mapping;
 mod event_loop;
 mod executor;
 mod free_cores;
 mod kept;
 mod lookups;
 mod memo_writer;
+pub(crate) mod migrate;
 mod oversight;
+mod own_commands;
 mod queries;
 mod requester;
 mod run_times;
@@ -69,6 +70,7 @@ pub(crate) use self::compose::{results, values};
 pub use self::lookups::RecallCounts;
 pub(crate) use self::oversight::Oversight;
 use self::oversight::VolunteerEvent;
+pub use self::own_commands::OwnCommands;
 use self::queries::Queries;
 pub use self::queries::{Environments, run_answering};
 pub use self::run_times::saved_history;
@@ -148,8 +150,8 @@ pub struct LeasingStatus {
     /// Connected workers, with their number of leases, the cores of those, and the slots in their
     /// window.
     pub workers: Vec<(PeerId, usize, u32, u32)>,
-    /// Number of cores of the connected members that have claimed thunks at any time, and of the slots in their last claims.
-    pub worker_cores: BTreeMap<PeerId, (u32, u32)>,
+    /// Number of cores of the connected members that have claimed thunks at any time.
+    pub worker_cores: BTreeMap<PeerId, u32>,
     /// Unfinished work of own builds and commands.
     pub backlog: Backlog,
     /// Look-ups of results for builds.
@@ -219,6 +221,7 @@ pub struct Leasing {
     credit: Credit,
     has_guests: Arc<AtomicBool>,
     pub(crate) queries: Queries,
+    pub(crate) commands: own_commands::Reports,
 }
 
 /// Message to the task.
@@ -275,7 +278,8 @@ impl Leasing {
             event_loop.oversee(oversight, check_permille, seed);
         }
         tokio::spawn(event_loop.serve(messages));
-        Self { inbox, load, next_client: Arc::default(), guest: None, credit, has_guests, queries }
+        let (next_client, commands) = Default::default();
+        Self { inbox, load, next_client, guest: None, credit, has_guests, queries, commands }
     }
 
     /// Continues with the run times that a home has saved, and follows the load of its owner. Call it before the first build.
@@ -402,7 +406,11 @@ impl Leasing {
     pub async fn status(&self) -> LeasingStatus {
         let (sender, status) = oneshot::channel();
         self.send(LeasingMessage::Status(sender)).await;
-        status.await.unwrap_or_default()
+        let mut status = status.await.unwrap_or_default();
+        let commands = self.commands.current();
+        status.cores.0 =
+            commands.iter().fold(status.cores.0, |sum, it| sum.saturating_add(it.count));
+        status
     }
 
     /// Returns some of the unfinished thunks.

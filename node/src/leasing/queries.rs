@@ -185,7 +185,7 @@ impl Queries {
         std::future::pending().await
     }
 
-    /// Names the metadata of a running job to its requester. Releases up to 0.3.0 close the stream.
+    /// Names the metadata of a running job to its requester.
     pub(super) async fn announce(&self, requester: PeerId, thunk: ThunkName) -> ! {
         let metadata = early::metadata_of(&self.store, thunk).await.to_string();
         let _stream = async {

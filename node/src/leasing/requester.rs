@@ -84,9 +84,6 @@ impl LeasingLoop {
             let at = self.requester.workers.peer(stream);
             self.requester.runs.record_start(name, at);
         }
-        if let FromWorker::Progress(progress) = &message {
-            self.requester.workers.on_reserve(stream, progress.reserve);
-        }
         self.lease(Input::Received(stream, message));
     }
 
@@ -234,8 +231,7 @@ impl LeasingLoop {
         }
         let draft = LeaseDraft { lease, name, thunk, sources };
         self.requester.workers.queue(stream, Outgoing::Lease(draft));
-        self.requester.runs.send_update(name, &LeaseUpdate::Leased(name));
-        self.requester.runs.send_update(name, &LeaseUpdate::LeasedTo(name, worker));
+        self.requester.runs.send_update(name, &LeaseUpdate::Leased(name, worker));
     }
 
     /// Returns the peers that probably have the large inputs. Each lease begins with another peer,
@@ -255,7 +251,7 @@ impl LeasingLoop {
             let turn = lease.0 as usize % sources.len();
             sources.rotate_left(turn);
         }
-        // A worker of release 0.1.0 receives no terms, and finds kept inputs only through these.
+        // The terms name only one keeper of each input.
         let absent = leases.map(|leases| leases.absent_among(files.iter().copied()));
         let mut keepers: BTreeSet<PeerId> =
             absent.into_iter().flatten().flat_map(|it| it.0).collect();

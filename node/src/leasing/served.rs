@@ -21,7 +21,7 @@ pub(super) struct ServedStreams {
     workers: BTreeMap<StreamId, (PeerId, ToWorker)>,
     /// Names and roles of the workers whose streams have not had their first message.
     grants: BTreeMap<StreamId, Box<Grant>>,
-    worker_cores: BTreeMap<PeerId, (u32, u32)>,
+    worker_cores: BTreeMap<PeerId, u32>,
     next_stream: u64,
     overflowed: Vec<StreamId>,
 }
@@ -49,19 +49,10 @@ impl ServedStreams {
     }
 
     pub(super) fn on_opened(&mut self, stream: StreamId, peer: PeerId, open: Open) -> Input {
-        self.worker_cores.insert(peer, (open.capabilities.cores, open.window.slots));
+        self.worker_cores.insert(peer, open.capabilities.cores);
         match self.grants.remove(&stream) {
             Some(grant) => Input::OpenedBy(stream, grant, open),
             None => Input::Opened(stream, peer, open),
-        }
-    }
-
-    /// Counts the slots of a worker whose owner uses their cores as given, if it has opened its claim without any.
-    pub(super) fn on_reserve(&mut self, stream: StreamId, reserve: u32) {
-        if let Some((_, given)) =
-            self.peer(stream).and_then(|peer| self.worker_cores.get_mut(&peer))
-        {
-            *given = reserve.max(*given);
         }
     }
 
@@ -92,8 +83,8 @@ impl ServedStreams {
         self.overflowed.pop()
     }
 
-    /// Returns the number of cores that each connected member has reported in a claim, and of the slots that it has given.
-    pub(super) fn cores(&self) -> &BTreeMap<PeerId, (u32, u32)> {
+    /// Returns the number of cores that each connected member has reported in a claim.
+    pub(super) fn cores(&self) -> &BTreeMap<PeerId, u32> {
         &self.worker_cores
     }
 

@@ -11,8 +11,7 @@ use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::force::FailureClass;
 use mesh_protocol::wire::claim::{
-    FromRequester, FromWorker, InlineObject, LeaseFailure, LeaseId, Open, keeper_mark,
-    no_commands_mark,
+    FromRequester, FromWorker, InlineObject, LeaseFailure, LeaseId, Open,
 };
 use mesh_store::Store;
 use parking_lot::Mutex;
@@ -54,8 +53,6 @@ pub(super) struct ClaimStreams {
     /// Counts inlined bytes, and records peers that break rules.
     pub(super) transfers: Transfers,
     pub(super) inbox: mpsc::WeakSender<LeasingMessage>,
-    /// True if the engine of this node can run watched commands.
-    pub(super) runs_commands: bool,
 }
 
 impl ClaimStreams {
@@ -102,7 +99,7 @@ impl ClaimStreams {
         &self,
         id: StreamId,
         peer: PeerId,
-        mut open: Open,
+        open: Open,
         queue: mpsc::Receiver<FromWorker>,
     ) -> io::Result<()> {
         let opening = tokio::time::timeout(
@@ -111,10 +108,6 @@ impl ClaimStreams {
         );
         let stream = opening.await?.map_err(io::Error::other)?;
         let (read, mut write) = tokio::io::split(stream);
-        // The trees of an offer leave room for the marks.
-        const _: () = assert!(limits::OFFER_TREES + 4 <= limits::CLAIM_HOLDS);
-        open.holds.insert(keeper_mark());
-        open.holds.extend((!self.runs_commands).then(no_commands_mark));
         send(&mut write, FromWorker::Open(open).encode()).await?;
         tokio::select! {
             ended = self.read_requester(id, peer, read) => ended,

@@ -41,7 +41,7 @@ pub(super) enum Channel {
     Reach,
     /// Introductions of [`mesh_protocol::wire::reach`].
     Introduction,
-    /// [`mesh_protocol::wire::upkeep`]. Release 0.1.0 does not have it.
+    /// [`mesh_protocol::wire::upkeep`].
     Upkeep,
 }
 

@@ -177,13 +177,6 @@ impl SharingController {
         self.0.policy.lock().options.shares_by_credit
     }
 
-    /// Pauses sharing, or resumes it.
-    pub async fn pause(&self, paused: bool) {
-        if let Err(error) = self.pause_for(if paused { Span::MAX } else { Span::ZERO }).await {
-            tracing::warn!(%error, "cannot save the pause");
-        }
-    }
-
     /// Pauses sharing for this time from now on; [`Span::MAX`] has no end. After an error, the change
     /// holds only until the node ends.
     pub async fn pause_for(&self, time: Span) -> io::Result<()> {

@@ -222,7 +222,7 @@ async fn send(shared: Arc<RecordsState>, peer: PeerId, keys: Vec<RecordKey>) -> 
     QueryResult::Sent(peer, gone, kept.and_then(|kept| u32::try_from(kept).ok()))
 }
 
-/// Sends a query by the protocol that has copies, unless the peer is too old for it.
+/// Sends a query by the protocol that has copies, unless the peer refuses it.
 async fn query(
     shared: &RecordsState,
     peer: PeerId,

@@ -12,7 +12,7 @@ use mesh_protocol::sched::force::ForcePolicy;
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::submission::{
-    Charter, KeeperMessage, KeeperNews, KeeperNote, ThunkCounts,
+    Charter, KeeperNews, KeeperNote, KeeperRequest, ThunkCounts,
 };
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -410,7 +410,7 @@ impl<'a> JobLoop<'a> {
     }
 
     fn send(&self, peer: PeerId, note: KeeperNote) {
-        self.submissions.links.send(peer, KeeperMessage(self.saved.id, note));
+        self.submissions.links.send(peer, KeeperRequest::Note(self.saved.id, note));
     }
 
     fn start_forcing(&mut self) {
@@ -423,7 +423,7 @@ impl<'a> JobLoop<'a> {
             let Some(thunk) = tally.record(event) else { return };
             let keepers = shown.borrow().saved.group.keepers.clone();
             for peer in keepers.iter().filter(|peer| **peer != own) {
-                links.send(*peer, KeeperMessage(id, KeeperNote::Finished(thunk)));
+                links.send(*peer, KeeperRequest::Note(id, KeeperNote::Finished(thunk)));
             }
         }));
         let store = self.submissions.parts.store.clone();

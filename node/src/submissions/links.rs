@@ -8,7 +8,7 @@ use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
-use mesh_protocol::wire::submission::{KeeperMessage, KeeperNews, KeeperRequest, SubmissionId};
+use mesh_protocol::wire::submission::KeeperRequest;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -34,16 +34,7 @@ impl Links {
     }
 
     /// Sends a message without a guarantee.
-    pub(super) fn send(&self, peer: PeerId, message: KeeperMessage) {
-        self.enqueue(peer, &message);
-    }
-
-    /// Sends news without a guarantee.
-    pub(super) fn send_news(&self, peer: PeerId, id: SubmissionId, news: KeeperNews) {
-        self.enqueue(peer, &KeeperRequest::News(id, news));
-    }
-
-    fn enqueue(&self, peer: PeerId, message: &impl Message) {
+    pub(super) fn send(&self, peer: PeerId, message: KeeperRequest) {
         let mut queues = self.queues.lock();
         queues.retain(|_, queue| !queue.is_closed());
         let queue = queues.entry(peer).or_insert_with(|| {

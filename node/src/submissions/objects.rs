@@ -5,7 +5,7 @@
 //! | job | its [`Submission`] | the thunks of its targets |
 //! | result | its [`SubmissionResult`] | the outputs and streams |
 //!
-//! A result also has the entry `effort`, unless its leader runs release 0.1.0.
+//! A result also has the entry `effort`, which a stored one may lack.
 
 use std::collections::BTreeSet;
 

@@ -90,7 +90,7 @@ impl Replacing {
     ) {
         let news = KeeperNews { lineup: charter.lineup.clone(), status, counts };
         for peer in std::mem::take(&mut self.audience) {
-            submissions.links.send_news(peer, saved.id, news.clone());
+            submissions.links.send(peer, KeeperRequest::News(saved.id, news.clone()));
         }
     }
 }

@@ -3,7 +3,6 @@
 use std::io;
 use std::sync::Arc;
 
-use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::failover::Group;
@@ -11,7 +10,7 @@ use mesh_protocol::thunk::Isolation;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::submission::{
-    Charter, KeeperMessage, KeeperNote, KeeperReply, KeeperRequest, SubmissionId,
+    Charter, KeeperNote, KeeperReply, KeeperRequest, SubmissionId,
 };
 
 use super::{
@@ -41,13 +40,7 @@ impl Submissions {
 
     async fn read_messages(&self, peer: PeerId, stream: &mut BoxStream) -> io::Result<()> {
         while let Some(bytes) = frame::read(stream, limits::KEEPER_MESSAGE_BYTES, IDLE).await? {
-            match bytes.starts_with(&KeeperRequest::FORMAT.magic) {
-                true => self.on_request(peer, links::decode(&bytes)?, stream).await?,
-                false => {
-                    let KeeperMessage(id, note) = links::decode(&bytes)?;
-                    self.deliver(peer, id, Mail::Note(note));
-                }
-            }
+            self.on_request(peer, links::decode(&bytes)?, stream).await?;
         }
         Ok(())
     }
@@ -62,6 +55,10 @@ impl Submissions {
         match request {
             KeeperRequest::News(id, news) => {
                 self.deliver(peer, id, Mail::News(news));
+                Ok(())
+            }
+            KeeperRequest::Note(id, note) => {
+                self.deliver(peer, id, Mail::Note(note));
                 Ok(())
             }
             KeeperRequest::Describe => {
@@ -120,7 +117,7 @@ impl Submissions {
             // Messages may be lost.
             Some(Some(job)) => drop(job.inbox.try_send((peer, mail))),
             Some(None) if matches!(mail, Mail::Note(KeeperNote::Status(..))) => {
-                self.links.send(peer, KeeperMessage(id, KeeperNote::Unknown));
+                self.links.send(peer, KeeperRequest::Note(id, KeeperNote::Unknown));
             }
             _ => {}
         }

@@ -99,7 +99,7 @@ impl SavedSubmission {
                 Err(SubmissionError::File(path, error))
             }
             _ => {
-                // Jobs of earlier releases have none.
+                // A job may have none.
                 let _ = fs::remove_file(self.path(&charters(directory)));
                 unpin(store, |note| note == self.pin_note()).map_err(Into::into)
             }
@@ -115,7 +115,7 @@ impl SavedSubmission {
     }
 }
 
-/// Returns the directory of the charters. It is beside `jobs`, in which earlier releases take every file for a job.
+/// Returns the directory of the charters. It is beside `jobs`, in which every file is a job.
 fn charters(jobs: &Path) -> PathBuf {
     jobs.with_extension("charters")
 }

@@ -151,20 +151,16 @@ impl TransferClient {
         self.lines.lock().record_forwarder(self.now(), forwarder, end);
     }
 
-    /// Sends a request, and waits for the beginning of the answer. A peer without forwarded transfers
-    /// receives a plain request.
+    /// Sends a request, and waits for the beginning of the answer.
     pub(super) async fn ask(
         &self,
         peer: PeerId,
         want: Want,
         Request { role, time_limit }: Request,
     ) -> Result<PendingAnswer<'_>, AskError> {
-        if let Some(role) = role.filter(|_| !self.lines.lock().is_plain(self.now(), peer)) {
+        if let Some(role) = role {
             let ask = Ask { want: want.clone(), role };
             match self.send((peer, Service::Relay), &ask.encode()?, ask.want, time_limit).await {
-                Err(AskError::Network(NetworkError::Refused(..))) => {
-                    self.lines.lock().record_refusal(self.now(), peer);
-                }
                 // The peer has closed the stream without an answer.
                 Err(AskError::Broken(error)) if error.kind() != io::ErrorKind::TimedOut => {}
                 asked => return asked,

@@ -26,9 +26,7 @@ pub struct Audience {
     pub project: PathBuf,
     /// Directories in which a thunk must run to go to a volunteer; `None` for any.
     pub directories: Option<Vec<PathBuf>>,
-    /// Names, ids or tickets of the only members whose stored results count; `None` for all that get work. The released
-    /// encoding has no place for them.
-    #[serde(skip)]
+    /// Names, ids or tickets of the only members whose stored results count; `None` for all that get work.
     pub builders: Option<Vec<String>>,
 }
 

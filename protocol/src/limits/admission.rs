@@ -57,10 +57,6 @@ pub const ROSTER_BYTES: u64 =
 /// Maximum number of members, revocations and farewells in one roster.
 pub const ROSTER_ENTRIES: usize = 16;
 
-/// Maximum number of rosters on one stream of version 1: enough for the 4,096 members, 4,096
-/// revocations and 1,024 farewells that a node of release 0.1.0 keeps.
-pub const ROSTER_MESSAGES: usize = 1 + (4096 + 4096 + 1024) / ROSTER_ENTRIES;
-
 /// Maximum number of members that a node remembers. Those that it has never met are evicted first.
 pub const MEMBERS_KEPT: usize = 16_384;
 

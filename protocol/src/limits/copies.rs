@@ -12,7 +12,7 @@ pub const COPY_WINDOW: usize = 2 * COPIES;
 /// Maximum number of results whose copies are on their way: about 30 MB of memory. A sweep finds the others.
 pub const COPIES_KEPT: usize = 100_000;
 
-/// Maximum total size of the attestations in the ledger of release 0.3.0, in bytes.
+/// Maximum total size of the attestations in a ledger that is migrated, in bytes.
 pub const COPIES_KEPT_BYTES: u64 = 128 * 1024 * 1024;
 
 /// Time after which members no longer keep or use a copy.

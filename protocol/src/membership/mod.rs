@@ -164,7 +164,7 @@ impl<K: SigningKey> Registry<K> {
             revocation_counts,
             has_consequences: true,
         };
-        // A crash between the two files, or release 0.1.0, may have changed one without the other.
+        // A crash between the two files may have changed one without the other.
         restored.annex.absent.retain(|peer, _| !restored.state.members.contains_key(peer));
         restored.remove_excluded();
         restored
@@ -218,7 +218,7 @@ impl<K: SigningKey> Registry<K> {
             .then_some(certificate.member.grant.roles)
     }
 
-    /// Returns the facts that release 0.1.0 also keeps.
+    /// Returns the facts of the file `membership`.
     pub fn state(&self) -> &State {
         &self.state
     }

@@ -11,7 +11,7 @@ use crate::wire::admission::{
     Certificate, Farewell, MeshId, Revocation, Ticket, TicketId, clean_name,
 };
 
-/// The facts that release 0.1.0 also keeps. Their encoding must not change.
+/// The facts of the file `membership`. Their encoding must not change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct State {
     /// Id of the mesh.
@@ -54,7 +54,7 @@ impl State {
     }
 }
 
-/// The facts that release 0.1.0 does not know. They must reach the disk before the [`State`] that goes with them.
+/// The facts of the file `annex`. They must reach the disk before the [`State`] that goes with them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Annex {
     pub(super) owner: (MeshId, PeerId),

@@ -28,7 +28,6 @@ use crate::peer::PeerId;
 use crate::sched::estimate::Kind;
 use crate::thunk::Thunk;
 use crate::time::Span;
-use crate::wire::claim::UNMEASURED;
 
 /// Variance of the speed of a machine that has run nothing: two of three are within a factor of two.
 const UNKNOWN_SPEED: f32 = 0.5;
@@ -135,11 +134,11 @@ impl Speed {
     /// Values that [`Speed::permille`] returns.
     pub const PERMILLE: RangeInclusive<u32> = 10..=100_000;
 
-    /// Returns the speed in a machine's [capabilities](crate::wire::claim::Capabilities::with_speed), if it is measured.
-    pub(crate) fn claimed(permille: u32) -> Option<Self> {
+    /// Returns the speed in a machine's [capabilities](crate::wire::claim::Capabilities::with_speed).
+    pub(crate) fn claimed(permille: u32) -> Self {
         let bounded = permille.clamp(*Self::PERMILLE.start(), *Self::PERMILLE.end());
         let mean = libm::logf(bounded as f32 / 1000.0);
-        (permille != UNMEASURED).then_some(Self(Belief { mean, variance: CLAIMED_SPEED }))
+        Self(Belief { mean, variance: CLAIMED_SPEED })
     }
 
     /// Returns a speed that is about this much higher.
@@ -520,11 +519,11 @@ mod tests {
     fn claims_count_less_for_all_machines_if_those_of_some_are_wrong() {
         let weight_of_claim = |speeds: [u64; 4]| {
             let mut history = History::default();
-            (0..4).for_each(|it| history.record_claim(machine(it), Speed::claimed(1100)));
+            (0..4).for_each(|it| history.record_claim(machine(it), Some(Speed::claimed(1100))));
             for (number, at) in (0..40).flat_map(|number| (0..4).map(move |at| (number, at))) {
                 history.record(step(number), machine(at), Span::from_s(12) / speeds[at as usize]);
             }
-            history.record_claim(machine(4), Speed::claimed(1100));
+            history.record_claim(machine(4), Some(Speed::claimed(1100)));
             1.0 / history.speed(machine(4)).0.variance
         };
         assert!(weight_of_claim([1, 1, 1, 1]) > 5.0 * weight_of_claim([1, 2, 3, 4]));
@@ -533,7 +532,7 @@ mod tests {
     #[test]
     fn a_machine_that_seemed_slow_gets_its_claim_back_after_many_runs_elsewhere() {
         let mut history = History::default();
-        (0..2).for_each(|it| history.record_claim(machine(it), Speed::claimed(1100)));
+        (0..2).for_each(|it| history.record_claim(machine(it), Some(Speed::claimed(1100))));
         for number in 0..8 {
             history.record(step(number), machine(0), Span::from_s(1));
             history.record(step(number), machine(1), Span::from_s(8));

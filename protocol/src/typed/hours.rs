@@ -4,7 +4,7 @@
 //! semicolons, either the days or the times come first in all groups. A time that passes midnight ends on the next day.
 //!
 //! Text that people write with different meanings is refused, because a wrong guess lends a machine while its owner works.
-//! If release 0.2.0 accepts such a text, nodes rely on it: it is read literally, with a warning.
+//! Such a text in the 24-hour form has a documented literal meaning, and gets a warning.
 
 use std::fmt;
 use std::str::FromStr;
@@ -56,7 +56,7 @@ const REWORDINGS: [(&str, &str); 17] = [
 /// Parts of a week.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Hours {
-    /// A text that release 0.2.0, which may find it in a file, reads with the same meaning.
+    /// The hours in their plain form, with days before times of 24 hours.
     text: String,
     /// Start of each part in minutes since the beginning of Monday, and its length.
     parts: Vec<(u32, u32)>,
@@ -99,9 +99,9 @@ impl Hours {
         let mut doubt = doubt.or_else(|| groups.iter().find_map(Group::doubt));
         let is_kept = doubt.is_some() || plain == typed && groups.iter().all(|it| !it.is_reworded);
         let reading = Vec::from_iter(groups.iter().map(Group::text)).join("; ");
-        let is_released = plain == typed && !typed.contains("am") && !typed.contains("pm");
+        let is_literal = plain == typed && !typed.contains("am") && !typed.contains("pm");
         let warning =
-            doubt.take_if(|_| is_released).map(|it| format!("read as \"{reading}\", but {it}"));
+            doubt.take_if(|_| is_literal).map(|it| format!("read as \"{reading}\", but {it}"));
         let text = if is_kept { typed } else { reading };
         if text.len() > TEXT_BYTES {
             return Err(UnitError::Form(FORM));
@@ -160,7 +160,7 @@ struct Group {
     days: Vec<(u32, u32)>,
     /// The start and the length of each range, in minutes.
     times: Vec<(u32, u32)>,
-    /// True if release 0.2.0 would refuse or misread the typed words.
+    /// True if the typed words are not in the plain form.
     is_reworded: bool,
     /// Reason why a time may be one of the afternoon.
     early: Option<String>,

@@ -27,7 +27,7 @@ pub struct Report {
     pub rest: Option<String>,
     /// Number of its busy cores by requester, which may be the member itself.
     pub busy: BTreeMap<PeerId, u32>,
-    /// Workers with a claim on it. Volunteers and nodes of release 0.1.0 send no reports themselves.
+    /// Workers with a claim on it. Volunteers send no reports themselves.
     pub workers: BTreeMap<PeerId, Claim>,
     /// Number of its steps that are ready and have no lease.
     pub waiting: u64,

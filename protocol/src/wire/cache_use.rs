@@ -66,7 +66,11 @@ impl CacheUse {
             .zip(self.misses)
             .map(|((_, key, words), count)| (*key, *words, count));
         let rest = self.misses.iter().fold(self.executed, |rest, it| rest.saturating_sub(*it));
-        let mut all = Vec::from_iter(known.chain([("not_compared", "new, or not compared", rest)]));
+        let mut all = Vec::from_iter(known.chain([(
+            "not_compared",
+            "no other member was known to have such a step",
+            rest,
+        )]));
         all.sort_by_key(|(.., count)| std::cmp::Reverse(*count));
         all
     }

@@ -3,7 +3,7 @@
 //! Goals: a node can check, admit and dial a member that it has never met, from one message; only
 //! the member itself can replace its addresses. Non-goal: showing that it is running.
 //!
-//! Version 2 of the roster stream has [`RosterMessage`]s, in one of three dialogues:
+//! The roster stream has [`RosterMessage`]s, in one of three dialogues:
 //!
 //! ```text
 //!   push      Entries ... [Total]  -->
@@ -114,8 +114,8 @@ pub enum RosterMessage {
     Release,
     /// The sender opens no more streams on the connection.
     Agreed,
-    /// Convictions of volunteers. The variant has its released name.
-    Verdicts(Vec<Conviction>),
+    /// Convictions of volunteers.
+    Convictions(Vec<Conviction>),
 }
 
 impl Message for RosterMessage {
@@ -130,7 +130,7 @@ impl Message for RosterMessage {
                 codec::require(cards.len() <= limits::ROSTER_ENTRIES, BROKEN)?;
                 cards.iter().try_for_each(Card::check)
             }
-            Self::Verdicts(convictions) => {
+            Self::Convictions(convictions) => {
                 codec::require(convictions.len() <= limits::ROSTER_ENTRIES, BROKEN)?;
                 convictions.iter().try_for_each(|it| it.judge.check())
             }

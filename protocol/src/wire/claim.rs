@@ -15,13 +15,9 @@
 //!    | Window: more or fewer from now on  -->  |
 //!    | <--  Cancel, Alive, Dry, Refuse         |
 //! ```
-//!
-//! Release 0.1.0 does not know [`Terms`] and [`FromWorker::Kept`]. A requester sends the first only
-//! to a worker that lists [`keeper_mark`] among its trees, and a worker the second only in reply.
-//! The same holds for release 0.2.0, [`progress_mark`], [`FromRequester::Report`], [`FromRequester::Crowded`] and
-//! [`Progress`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU32;
 
 use serde::{Deserialize, Serialize};
 
@@ -85,26 +81,9 @@ impl ThunkHint {
     }
 }
 
-/// Returns the name with which a worker shows, in [`Open::holds`], that it accepts [`FromRequester::Report`] and
-/// [`FromRequester::Crowded`].
-pub fn progress_mark() -> ValueName {
-    ValueName::of(b"mesh claim: this worker reports progress")
-}
-
 /// Files that a worker keeps, each with true if it contains the
 /// [common root](crate::relocation::COMMON_ROOT).
 pub type KeptOutputs = BTreeMap<ValueName, bool>;
-
-/// Returns the name with which a worker shows, in [`Open::holds`], that it accepts [`Terms`].
-pub fn keeper_mark() -> ValueName {
-    ValueName::of(b"mesh claim: this worker accepts terms")
-}
-
-/// Returns the name with which a worker shows, in [`Open::holds`], that it cannot run watched commands. Requesters up to
-/// release 0.3.0 ignore it, and get a failure of the machine for such a lease.
-pub fn no_commands_mark() -> ValueName {
-    ValueName::of(b"mesh claim: this worker cannot watch commands")
-}
 
 /// Additions to the next lease.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -128,9 +107,6 @@ pub struct Open {
     pub holds: BTreeSet<ValueName>,
 }
 
-/// See [`Capabilities::speed_permille`].
-pub(crate) const UNMEASURED: u32 = 1000;
-
 /// Hardware of a machine.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Capabilities {
@@ -140,9 +116,10 @@ pub struct Capabilities {
     pub cores: u32,
     /// Memory available to thunks, in MiB.
     pub memory_mib: u64,
-    /// Speed of one core, in thousandths of a reference machine, as the worker reports it. Exactly 1000 stands for a
-    /// speed that is not measured, as in all releases up to 0.3.0.
-    pub speed_permille: u32,
+    /// Speed of one core, in thousandths of a reference machine, if the worker has measured it.
+    pub speed_permille: Option<NonZeroU32>,
+    /// False if its jobs cannot watch system calls, as those of commands do.
+    pub runs_commands: bool,
     /// Isolation of its jobs.
     pub isolation: Isolation,
     /// Devices for its jobs.
@@ -153,12 +130,20 @@ impl Capabilities {
     /// Returns those of a reference machine with sandboxes and without devices.
     pub const fn new(platform: Platform, cores: u32, memory_mib: u64) -> Self {
         let (isolation, devices) = (Isolation::Sandbox, DeviceCounts::NONE);
-        Self { platform, cores, memory_mib, speed_permille: UNMEASURED, isolation, devices }
+        Self {
+            platform,
+            cores,
+            memory_mib,
+            speed_permille: None,
+            runs_commands: true,
+            isolation,
+            devices,
+        }
     }
 
     /// Sets a measured speed, in thousandths of the reference machine.
     pub fn with_speed(self, permille: u32) -> Self {
-        Self { speed_permille: permille.max(1) + u32::from(permille == UNMEASURED), ..self }
+        Self { speed_permille: NonZeroU32::new(permille.max(1)), ..self }
     }
 }
 
@@ -281,13 +266,12 @@ pub struct Lease {
 }
 
 impl Message for FromWorker {
-    const FORMAT: Format = Format { magic: *b"\x89MCLAIM\x04", bytes_max: limits::CLAIM_BYTES };
+    const FORMAT: Format = Format { magic: *b"\x89MCLAIM\x05", bytes_max: limits::CLAIM_BYTES };
 
     fn check(&self) -> Result<(), CodecError> {
         let are_kept = match self {
             Self::Open(open) => {
-                let Capabilities { cores, speed_permille, .. } = open.capabilities;
-                let capable = (1..=limits::CLAIM_CORES).contains(&cores) && speed_permille > 0;
+                let capable = (1..=limits::CLAIM_CORES).contains(&open.capabilities.cores);
                 capable && open.window.keeps_rules() && open.holds.len() <= limits::CLAIM_HOLDS
             }
             Self::Window(window) => window.keeps_rules(),

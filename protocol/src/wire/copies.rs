@@ -2,7 +2,7 @@
 //!
 //! Goals: a copy proves who has built it, also after that member has left, so that nobody has to trust its keeper; it
 //! carries the project's choice of members. Non-goals: choosing the keepers ([`crate::records::copies`]), and moving the
-//! outputs, which the keeper [fetches](super::transfer). Releases 0.1.0 and 0.2.0 refuse the stream.
+//! outputs, which the keeper [fetches](super::transfer).
 //!
 //! ```text
 //!  client                                   server

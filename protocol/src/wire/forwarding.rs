@@ -2,8 +2,7 @@
 //!
 //! Goals: an input that many workers need crosses the requester's line once; a receiver passes
 //! pieces on while the object still arrives; no member is blamed for bytes that it only passed on.
-//! Non-goal: replacing [transfers](super::transfer). Release 0.1.0 has only those, and an asker
-//! returns to them when forwarders fail.
+//! Non-goal: replacing [transfers](super::transfer). An asker returns to them when forwarders fail.
 //!
 //! ```text
 //!  asker                      origin                    forwarder

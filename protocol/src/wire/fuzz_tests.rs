@@ -25,8 +25,8 @@ use super::records::{Record, RecordRequest, RecordResponse};
 use super::roster::{Profile, Roster, RosterMember, RosterNote};
 use super::standing::Testimony;
 use super::submission::{
-    Charter, Destination, KeeperMessage, KeeperNote, KeeperReply, KeeperRequest, Submission,
-    SubmissionId, ThunkCounts,
+    Charter, Destination, KeeperNote, KeeperReply, KeeperRequest, Submission, SubmissionId,
+    ThunkCounts,
 };
 use super::tests::{from_requesters, from_workers, offers, reductions, values};
 use super::transfer::{Answer, Encoding, Want, WantedRange};
@@ -74,7 +74,6 @@ const KINDS: &[Kind] = &[
     kind::<Roster>("roster"),
     kind::<RosterMessage>("roster message"),
     kind::<Announcement>("announcement"),
-    kind::<KeeperMessage>("keeper message"),
     kind::<KeeperRequest>("keeper request"),
     kind::<KeeperReply>("keeper reply"),
     kind::<Submission>("submission"),
@@ -274,13 +273,13 @@ fn reach_messages() -> impl Strategy<Value = ReachMessage> {
     prop_oneof![sighting, check, introduction, any::<bool>().prop_map(ReachMessage::Answer)]
 }
 
-fn keeper_messages() -> impl Strategy<Value = KeeperMessage> {
+fn keeper_notes() -> impl Strategy<Value = KeeperRequest> {
     let status = (any::<u64>(), values()).prop_map(|(term, result)| {
         let vote = Vote { term, accepted: Some((term, result)), committed: None };
         KeeperNote::Status(Status { vote, role: Role::Leader }, ThunkCounts::default())
     });
     (values(), prop_oneof![status, Just(KeeperNote::Unknown)])
-        .prop_map(|(id, note)| KeeperMessage(SubmissionId(id), note))
+        .prop_map(|(id, note)| KeeperRequest::Note(SubmissionId(id), note))
 }
 
 fn keeper_requests() -> impl Strategy<Value = KeeperRequest> {
@@ -294,7 +293,7 @@ fn keeper_requests() -> impl Strategy<Value = KeeperRequest> {
         };
         KeeperRequest::Keep(SubmissionId(id), charter, limits::SUBMISSION_LIFE)
     });
-    prop_oneof![keep, Just(KeeperRequest::Describe)]
+    prop_oneof![keep, keeper_notes(), Just(KeeperRequest::Describe)]
 }
 
 fn keeper_replies() -> impl Strategy<Value = KeeperReply> {
@@ -370,7 +369,6 @@ fn messages() -> impl Strategy<Value = Vec<u8>> {
         requests().prop_map(encoded),
         responses().prop_map(encoded),
         records(2).prop_map(|records| records[0].encode().unwrap()),
-        keeper_messages().prop_map(encoded),
         keeper_requests().prop_map(encoded),
         keeper_replies().prop_map(encoded),
         submissions().prop_map(encoded),

@@ -43,8 +43,7 @@ pub struct ResourceClass {
 }
 
 impl ResourceClass {
-    /// Stands for thunks that wait for their lost workers, and are no work for others. It fits no machine, so that
-    /// earlier releases, which keep no orphans, ignore it.
+    /// Stands for thunks that wait for their lost workers, and are no work for others. It fits no machine.
     pub const AWAITED: Self = Self {
         platform: Platform::X86_64Linux,
         cores: u16::MAX,

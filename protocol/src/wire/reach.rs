@@ -2,8 +2,7 @@
 //!
 //! Goals: a node learns which members can dial it, and the address at which they see it; the holder
 //! of a ticket reaches an inviter that accepts no connections; a stranger reaches no member.
-//! Non-goal: carrying traffic of members, which libp2p's circuits do. Release 0.1.0 has none of
-//! these messages.
+//! Non-goal: carrying traffic of members, which libp2p's circuits do.
 //!
 //! ```text
 //!  asker                        member

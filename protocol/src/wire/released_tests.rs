@@ -1,7 +1,7 @@
-//! The bytes of every message of wire version 3, which released nodes send and expect.
+//! The bytes of every message, and of everything that is signed or stored.
 //!
-//! Each sample has another value in each field, so that exchanged fields change its bytes.
-//! `released.txt` may only grow: a changed message needs a new version.
+//! Each sample has another value in each field, so that exchanged fields change its bytes. A message changes only with the
+//! version of admission. What is signed, stored or named by its content never changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -260,7 +260,7 @@ fn jobs(samples: &mut Samples) {
         KeeperNote::Finished(ThunkName(digest(7))),
         KeeperNote::Unknown,
     ];
-    samples.add("keeper", notes.map(|note| KeeperMessage(SubmissionId(value(8)), note)));
+    samples.add("keeper", notes.map(|note| KeeperRequest::Note(SubmissionId(value(8)), note)));
 }
 
 fn thunk(limits: Limits) -> Thunk {
@@ -339,7 +339,7 @@ fn cards(samples: &mut Samples) {
         Held(self::Held { differs: vec![true, false], prints: [print].into() }),
         Release,
         Agreed,
-        Verdicts(vec![conviction]),
+        Convictions(vec![conviction]),
     ];
     samples.add("roster-message", messages);
 }

@@ -4,7 +4,7 @@
 //! missed its gossip. Nothing here depends on trust in the sender: certificates, revocations and
 //! farewells are signed. Addresses are not; a wrong one costs a connection attempt. Nor are the
 //! times when members were last seen; a wrong one keeps a member in the list that left long ago.
-//! Version 1 of the stream carries whole rosters, and version 2 their differences ([`super::card`]).
+//! The stream carries their differences ([`super::card`]).
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ use crate::codec::{self, CodecError, Format, Message};
 use crate::limits;
 use crate::thunk::{Devices, Isolation, are_valid_devices};
 
-/// One message. A stream has at most [`limits::ROSTER_MESSAGES`].
+/// Some entries of a roster.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Roster {
     /// Members, including the sender.
@@ -69,11 +69,6 @@ pub struct RosterMember {
 }
 
 impl Roster {
-    /// Splits the roster into as many messages as needed. Entries beyond the limits are dropped.
-    pub fn split(self) -> Vec<Self> {
-        self.parts().take(limits::ROSTER_MESSAGES).collect()
-    }
-
     /// Returns the messages that carry the whole roster.
     pub fn parts(&self) -> impl Iterator<Item = Self> {
         let revocations = self.revocations.chunks(limits::ROSTER_ENTRIES);

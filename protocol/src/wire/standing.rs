@@ -1,6 +1,6 @@
 //! The standing of volunteers, as trusted members share it.
 //!
-//! A stream carries one [`Testimony`]. Releases 0.1.0 and 0.2.0 refuse the stream.
+//! A stream carries one [`Testimony`].
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -6,7 +6,7 @@
 //!   keeper ◀─ Status, Finished, Unknown ─▶ keeper or owner                  may be lost
 //! ```
 //!
-//! The first two are [`KeeperRequest`]s. Their replies show progress, and any member that has the job can ask a further one to keep it.
+//! The replies show progress, and any member that has the job can ask a further one to keep it.
 //!
 //! Goal: the job continues without its owner, and has one result ([`crate::sched::failover`]). Non-goal: keepers
 //! that lie. Like any worker, a keeper can return a wrong result.
@@ -95,11 +95,7 @@ pub struct ThunkCounts {
     pub left: u32,
 }
 
-/// Message about a job.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct KeeperMessage(pub SubmissionId, pub KeeperNote);
-
-/// Content of a [`KeeperMessage`].
+/// Message between the members that have a job.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum KeeperNote {
     /// State of the sender. Only a leader's counts matter.
@@ -108,11 +104,6 @@ pub enum KeeperNote {
     Finished(ThunkName),
     /// The sender does not have the job. If it is the owner, the job is cancelled.
     Unknown,
-}
-
-impl Message for KeeperMessage {
-    const FORMAT: Format =
-        Format { magic: *b"\x89MKEEPR\x02", bytes_max: limits::KEEPER_MESSAGE_BYTES };
 }
 
 /// The owner's rules for the keepers of a job, and the keepers at present.
@@ -169,6 +160,8 @@ pub enum KeeperRequest {
     Keep(SubmissionId, Charter, Span),
     /// News about a job, which has no reply and may be lost.
     News(SubmissionId, KeeperNews),
+    /// A note about a job, which has no reply and may be lost.
+    Note(SubmissionId, KeeperNote),
 }
 
 impl Message for KeeperRequest {
@@ -179,7 +172,7 @@ impl Message for KeeperRequest {
         match self {
             Self::Keep(_, charter, _) => charter.check(),
             Self::News(_, news) => check_keepers(&news.lineup.keepers),
-            Self::Describe | Self::Copy(..) => Ok(()),
+            Self::Describe | Self::Copy(..) | Self::Note(..) => Ok(()),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Summaries: members compare their [copies](super::copies) day by day, and look only into the days that differ.
 //!
-//! These messages travel on the stream for copies, as its version 2. Release 0.3.0 closes the stream when it gets one.
+//! These messages travel on the stream for copies.
 //!
 //! ```text
 //!  client                                   server

@@ -98,9 +98,8 @@ fn receipts() -> impl Strategy<Value = Receipt> {
 
 pub(super) fn from_workers() -> impl Strategy<Value = FromWorker> {
     let capabilities = (platforms(), 1..=limits::CLAIM_CORES, any::<u64>(), 1_u32..).prop_map(
-        |(platform, cores, memory_mib, speed_permille)| Capabilities {
-            speed_permille,
-            ..Capabilities::new(platform, cores, memory_mib)
+        |(platform, cores, memory_mib, speed_permille)| {
+            Capabilities::new(platform, cores, memory_mib).with_speed(speed_permille)
         },
     );
     let open = (capabilities, windows(), btree_set(values(), 0..=limits::CLAIM_HOLDS))

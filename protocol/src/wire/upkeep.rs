@@ -1,6 +1,6 @@
 //! Upkeep of a membership: renewals of certificates, and greetings that reveal wrong clocks and cloned machines.
 //!
-//! A stream carries one [`UpkeepRequest`] and one [`UpkeepReply`]. Release 0.1.0 refuses the stream.
+//! A stream carries one [`UpkeepRequest`] and one [`UpkeepReply`].
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;

@@ -158,7 +158,7 @@ impl Node {
 
     pub(crate) fn demand(&mut self, now: Time, disk: &mut Disk, world: &mut Vec<Output>) {
         self.handle_input(now, member::Input::Share(CoreLimits::of(self.slots)), disk, world);
-        self.lease(now, lease::Input::Others(true), disk, world);
+        self.lease(now, lease::Input::Members(1), disk, world);
         self.force_input(now, force::Input::Slots(limits::LEASE_POOL_CORES), disk, world);
         for (i, thunk) in disk.demands.clone().into_iter().enumerate() {
             let output = OutputRef { thunk, tag: out() };
@@ -282,7 +282,7 @@ impl Node {
                         inputs.push_back(force::Input::Thunk(name, thunk.clone()));
                     }
                     force::Effect::Start { run, name, thunk, level, .. } => {
-                        let ready = lease::Input::Ready { run, name, thunk, level };
+                        let ready = lease::Ready::new(run, name, thunk, level).into();
                         self.lease(now, ready, disk, world);
                     }
                     force::Effect::Levels(levels) => {

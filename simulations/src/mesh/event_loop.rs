@@ -501,7 +501,7 @@ impl<'a> MeshSim<'a> {
         let Some(thunk) = self.thunks[task.index()].clone() else { return };
         let (run, name) = (RunId(u64::from(task.0)), tasks::thunk_name(task));
         let class = ResourceClass::of(&thunk.spec().limits);
-        let input = lease::Input::Ready { run, name, thunk, level: self.tasks.level(task) };
+        let ready = lease::Ready::new(run, name, thunk, self.tasks.level(task));
         if self.policies.claims == ClaimProtocol::Central {
             let expect = member::Input::Expect(Some(class));
             self.drive(home, |member, now, actions| member.handle(now, expect, actions));
@@ -509,13 +509,10 @@ impl<'a> MeshSim<'a> {
         // Volunteers get no commands.
         let audience =
             self.membership.audience.clone().filter(|_| self.sessions.kind() == TaskKind::Thunks);
-        let audience = audience.map(|audience| lease::Input::Audience(run, audience));
+        let ready = lease::Ready { audience, session: Some(session), ..ready };
         self.drive(home, |member, now, actions| {
             member.handle(now, member::Input::Expect(None), actions);
-            audience
-                .into_iter()
-                .chain([lease::Input::Session(run, session), input])
-                .for_each(|input| member.lease(now, input, actions));
+            member.lease(now, ready.into(), actions);
         });
         self.directors.offer(&self.world, home, task);
     }

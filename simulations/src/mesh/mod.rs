@@ -98,7 +98,7 @@ pub fn simulate(
 pub(crate) struct Knowledge {
     /// Number of earlier runs of the same setup that they remember.
     pub(crate) earlier_runs: u32,
-    /// True if claims state no speeds, as those of nodes up to release 0.3.0.
+    /// True if claims state no speeds.
     pub(crate) lacks_speeds: bool,
 }
 

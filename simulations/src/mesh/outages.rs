@@ -70,7 +70,7 @@ impl MeshSim<'_> {
         self.sessions.update_slots(&mut self.world, host, owner_active);
         self.drive(host, |member, now, actions| {
             member.set_owner_active(now, owner_active, actions);
-            member.lease(now, lease::Input::Others(true), actions);
+            member.lease(now, lease::Input::Members(1), actions);
             inputs.into_iter().for_each(|input| member.lease(now, input, actions));
         });
         if self.world.queue.fired() > 0 {

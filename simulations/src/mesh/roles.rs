@@ -11,13 +11,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesh_protocol::disclosure::Audience;
-use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::audit::{Standings, Trial, TrialStep, Volunteers};
 use mesh_protocol::sched::lease::{self, Dispute, Verification};
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::admission::{Cohort, Grant, MeshId, Roles};
-use mesh_protocol::wire::claim::{Open, keeper_mark};
+use mesh_protocol::wire::claim::Open;
 
 use super::event_loop::{MeshEvent, MeshSim};
 use super::member::{host_of, peer};
@@ -35,8 +34,6 @@ pub(super) struct Membership {
     excluded: BTreeSet<HostId>,
     /// True if tasks read the bytes that others make, so that requesters track who has them.
     has_products: bool,
-    /// Name with which workers show that they fetch inputs from each other.
-    keeper_mark: ValueName,
 }
 
 /// Trial of a volunteer.
@@ -76,7 +73,6 @@ impl Membership {
             audience: has_volunteers.then(|| Arc::new(audience)),
             excluded: BTreeSet::new(),
             has_products,
-            keeper_mark: keeper_mark(),
         }
     }
 
@@ -106,9 +102,8 @@ impl Membership {
         world: &MeshWorld<'_>,
         stream: StreamId,
         worker: HostId,
-        mut open: Open,
+        open: Open,
     ) -> lease::Input {
-        open.holds.insert(self.keeper_mark);
         let Some(ticket) = world.ticket(worker) else {
             return lease::Input::Opened(stream, peer(worker), open);
         };

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::lease::SessionId;
 use mesh_protocol::sched::offload::{
-    Effect, Ending, Input, Need, OffloadPolicy, Offloader, OwnPart, Reach, Return, Slots, WorkId,
+    Effect, Ending, Input, Need, OffloadPolicy, Offloader, OwnPart, Reach, Return, WorkId,
 };
 use mesh_protocol::time::Time;
 
@@ -179,7 +179,7 @@ impl Sessions {
         inputs.iter().for_each(|input| session.apply(now, *input, &mut self.steps));
         if self.kind == TaskKind::Commands {
             let total = self.slots_total - self.slots[session.home.index()] as usize;
-            session.continue_series(now, Slots { total, fewest: 0 }, &mut self.steps);
+            session.continue_series(now, total, &mut self.steps);
         }
         let deadline = session
             .machine
@@ -225,7 +225,7 @@ impl Session {
     }
 
     /// Submits the commands for which there is room.
-    fn continue_series(&mut self, now: Time, slots: Slots, steps: &mut Steps) {
+    fn continue_series(&mut self, now: Time, slots: usize, steps: &mut Steps) {
         self.apply(now, Input::Slots(slots), steps);
         while self.machine.has_room()
             && let Some(task) = self.unsubmitted.pop_front()

@@ -14,6 +14,7 @@ use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::random::Random;
 use mesh_protocol::sched::audit::{Answer, AuditResult, Standings, Trial, TrialStep, Volunteers};
 use mesh_protocol::sched::force::{FailureClass, RunId};
+use mesh_protocol::sched::lease::Ready;
 use mesh_protocol::sched::lease::{Dispute, Effect, Input, LeasePolicy, Leases, Verification};
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::thunk::{
@@ -223,21 +224,15 @@ impl Simulation {
         let named = thunk.and_then(|thunk| Some((thunk.encode().ok()?.0, Arc::new(thunk))));
         let Some((name, thunk)) = named else { unreachable!("the thunk is valid") };
         self.tasks.insert(name, Task { run, is_private, varies, has_lie: false });
-        if !is_private {
-            let audience = Audience {
-                has_volunteers: true,
-                confirms_all: self.pool.confirms_all,
-                directories: Some(vec!["/".into()]),
-                ..Audience::default()
-            };
-            self.send(Input::Audience(run, Arc::new(audience)));
-        }
-        self.send(Input::Ready {
-            run,
-            name,
-            thunk,
-            level: Level { thunks: 1, run_time: Span::from_s(1) },
-        });
+        let audience = Audience {
+            has_volunteers: true,
+            confirms_all: self.pool.confirms_all,
+            directories: Some(vec!["/".into()]),
+            ..Audience::default()
+        };
+        let audience = (!is_private).then(|| Arc::new(audience));
+        let level = Level { thunks: 1, run_time: Span::from_s(1) };
+        self.send(Ready { audience, ..Ready::new(run, name, thunk, level) }.into());
     }
 
     fn end(&mut self, lease: LeaseId, name: ThunkName, volunteer: Option<u8>) {

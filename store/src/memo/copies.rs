@@ -222,7 +222,7 @@ impl Copies<'_> {
         self.put(Table::Builders, result.thunk, [&key_of_run(result), &[], &bytes])
     }
 
-    /// Returns the builder of a result; `None` if a lasting member has built it here, or if it has come before release 0.4.0.
+    /// Returns the builder of a result; `None` if a lasting member has built it here, or if it was stored without one.
     pub fn builder_of(self, result: &Reduction) -> Result<Option<Builder>, StoreError> {
         let Some(entry) = self.find(Table::Builders, &key_of_run(result))?.pop() else {
             return Ok(None);

@@ -1,7 +1,7 @@
 //! Finds results by their runs, outputs and inputs, so that revoking some does not read all.
 //!
-//! A record with its topics follows each result. Until then, the index lists the result as unfiled: so are those of
-//! earlier releases, until the first search.
+//! A record with its topics follows each result. Until then, the index lists the result as unfiled: so is one that was
+//! stored without topics, until the first search.
 
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;

@@ -107,7 +107,7 @@ fn top_names_an_action_that_runs_here_and_then_its_failed_build() {
     let (user, client) = (members.home(0), Client::start(members.home(0), workspace.path(), &[]));
     let running = client.begin(&Script::new("sleep 600", files([]), &[])).unwrap();
     let shows = |text: &str| user.ok(["top"]).contains(text);
-    wait_until("the name of the action", || shows("here: //a:target Script"));
+    wait_until("the name of the action", || shows("//a:target Script"));
     client.execute(&Script::new("false", files([]), &[]));
     drop(running);
     wait_until("the end of the build", || shows("failed: 0 cached, 1 here"));

@@ -1,6 +1,6 @@
 //! Marks: invented paths below `/.mesh/`, at which nothing exists.
 //!
-//! A test driver sends a message to the recorder by accessing such a path. The released formats, which have room only for
+//! A test driver sends a message to the recorder by accessing such a path. The stored formats, which have room only for
 //! paths, store the rest of what is known about a run in the same way.
 //!
 //! | below `/.mesh/` | meaning | in |
@@ -11,7 +11,7 @@
 //! | the same with the kind `usage` | a [`Usage`] | manifests, shared results, the first section of a report |
 //! | `narrow/`, a digest or nothing, and a path | a [`Narrowing`] | sections |
 //!
-//! Release 0.2.0 finds each mark absent, as it was observed, and skips those of an unknown kind.
+//! A check finds each mark absent, as it was observed.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;

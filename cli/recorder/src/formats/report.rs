@@ -37,7 +37,7 @@ pub(crate) struct Report {
     /// Number of its queries. Without any, the report depends only on the thunk.
     pub(crate) queries: u32,
     pub(crate) time_ms: u32,
-    /// Usage of the command. A report of release 0.2.0 has no CPU time.
+    /// Usage of the command. A stored report may have no CPU time.
     pub(crate) usage: Usage,
     /// Reason why the result may be another one on the requester's machine.
     pub(crate) uncacheable: Option<Uncacheable>,

@@ -29,7 +29,7 @@ pub struct RecordedCommand {
     /// Parts of its words that come from a list, such as the output of `find`. They release only files that are merely ignored.
     #[serde(skip)]
     pub listed: Vec<OsString>,
-    /// Its standard input, if it is one of many. Without one, its encoding is that of release 0.1.0.
+    /// Its standard input, if it is one of many. Without one, it adds no byte to the key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub input: Option<InputBlock>,
     /// Names of further programs whose results depend only on their files and variables.

@@ -143,8 +143,8 @@ pub(crate) enum Fact {
     Environment(Digest, Digest),
     /// A test has created or replaced this file.
     Wrote(PathBuf),
-    /// The run gave no sign of chance, of the clock or of the state of the machine. Results of releases up to 0.4.0 lack
-    /// this fact, because these overlooked signs and accepted equal runs as proof.
+    /// The run gave no sign of chance, of the clock or of the state of the machine. A stored result without this fact
+    /// may rest on equal runs, which prove nothing.
     Steady,
     /// The call that made the result had declared it repeatable.
     Declared,

@@ -53,7 +53,7 @@ pub(super) const REQUESTER: &str = "/.mesh/requester";
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Settings {
     pub(super) words: Vec<OsString>,
-    /// Empty since release 0.2.0, because workers store this file. The requester has the variables.
+    /// Written empty, because workers store this file. The requester has the variables.
     pub(super) environment: Environment,
     /// User and group.
     pub(super) user: (u32, u32),

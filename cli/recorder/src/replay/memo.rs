@@ -17,22 +17,19 @@ use crate::model::fact::Fact;
 use crate::model::manifest::Manifest;
 use crate::model::system::is_python_cache;
 
-const NAMES: Format = Format { magic: *b"\x89MNAMES\x01", bytes_max: 4096 };
-
 const FINGERPRINTS: Format = Format { magic: *b"\x89MVARS\0\x01", bytes_max: 16 << 20 };
 
 /// The manifests of all commands.
 #[derive(Clone, Debug)]
 pub(crate) struct Manifests {
-    /// Directory in which release 0.1.0 listed the manifests of each command. It is only read.
-    released: PathBuf,
+    home: PathBuf,
     /// The last difference between two environments. The commands of a batch have the same one, and the same programs.
     changed: Arc<Mutex<ChangedVariables>>,
 }
 
 impl Manifests {
     pub(crate) fn new(home: &Path) -> Self {
-        Self { released: home.join("commands"), changed: Arc::default() }
+        Self { home: home.to_owned(), changed: Arc::default() }
     }
 
     /// Returns the earlier result of a command that it would have again, perhaps with other values of variables that
@@ -45,7 +42,7 @@ impl Manifests {
     ) -> Option<Manifest> {
         let now = VariableFingerprints::of(environment);
         let is_alike = |manifest: &Manifest, has_whole_key: bool| {
-            // A result of the team, or of a release up to 0.4.0, had no variables of the session.
+            // A result without its environment, such as one of the team, had no variables of the session.
             let earlier = match manifest.environment() {
                 Some((_, values)) => read_object(store, FINGERPRINTS, values)?,
                 None => VariableFingerprints::default(),
@@ -90,7 +87,7 @@ impl Manifests {
     /// Returns the earlier results of a command, the latest first.
     pub(crate) fn all(&self, store: &Store, command: Digest) -> impl Iterator<Item = Manifest> {
         let names = Some(store.results(command)).filter(|names| !names.is_empty());
-        let names = names.unwrap_or_else(|| self.released_names(command));
+        let names = names.unwrap_or_else(|| super::migrate::manifests_of(&self.home, command));
         names.into_iter().filter_map(|name| read_manifest(store, name))
     }
 
@@ -194,17 +191,10 @@ impl Manifests {
         let all = Vec::from_iter(self.all(store, command));
         let bare = all.iter().find_map(Manifest::environment).map(|(bare, _)| bare);
         for key in bare.into_iter().chain([command]) {
-            // The empty object is no manifest. It hides the list of release 0.1.0.
+            // The empty object is no manifest. It hides a list that is not migrated.
             store.set_results(key, &[store.put_bytes(&[])?])?;
         }
         Ok(all.len())
-    }
-
-    fn released_names(&self, command: Digest) -> Vec<Digest> {
-        let name = command.hex();
-        let path = self.released.join(&name[..2]).join(&name[2..]);
-        let bytes = files::read(&path, NAMES.bytes_max).unwrap_or_default();
-        codec::decode(NAMES, &bytes).unwrap_or_default()
     }
 }
 

@@ -8,5 +8,6 @@ pub(crate) mod key;
 pub(crate) mod maker;
 mod manifest;
 pub(crate) mod memo;
+mod migrate;
 pub(crate) mod outlines;
 pub(crate) mod variables;

@@ -124,7 +124,7 @@ impl Part {
         }
     }
 
-    /// Removes the usage of the run. It is zero if the publisher has release 0.2.0.
+    /// Removes the usage of the run. It is zero if the result has none.
     pub(super) fn take_usage(&mut self) -> Usage {
         let usage = self.seen.keys().find_map(|path| decode_usage(path));
         self.seen.retain(|path, _| decode_usage(path).is_none());

@@ -9,7 +9,7 @@
 mod plainly;
 mod service;
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use mesh_events::CommandEnd;
 use mesh_node::driver::Place;
@@ -23,7 +23,6 @@ use mesh_recorder::{
 use mesh_sandbox::{BestEngine, Engine, Exit, SandboxJob};
 use mesh_store::Store;
 use mesh_store::privacy::Owners;
-use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_blocking;
@@ -43,8 +42,6 @@ struct Runner {
     options: SessionOptions,
     engine: Arc<BestEngine>,
     planner: Result<ActionPlanner, OnlyHere>,
-    /// Labels of the actions that have begun to run on this machine. Each lasts as long as its run.
-    here: Mutex<Vec<Weak<str>>>,
     /// True once all work has to end. Each thread that needs the timers of the runtime has a receiver until it has.
     is_stopped: watch::Sender<bool>,
 }
@@ -53,14 +50,6 @@ impl Runner {
     /// Tells the outputs of an action from those that a client makes by itself.
     fn note_products(&self, end: &ActionEnd) {
         end.objects().for_each(|it| self.store.privacy().note_product(it, &self.options.directory));
-    }
-
-    /// Lists an action among those that run here, until the result is dropped.
-    fn show_here(&self, label: &str) -> Arc<str> {
-        let (label, mut here) = (Arc::from(label), self.here.lock());
-        here.retain(|it| it.strong_count() > 0);
-        here.push(Arc::downgrade(&label));
-        label
     }
 }
 
@@ -112,7 +101,7 @@ impl Work for Submitted {
     fn enter(self, session: Session) -> impl Future<Output = Self::Done> {
         let mut turn = Turn::new(&session, Need::Anywhere, Items::new());
         async move {
-            while let Some(place) = turn.place().await {
+            while let Some(place) = turn.place(|| vec![self.action.label.clone()]).await {
                 let (work, (_waits, given_up)) = (self.clone(), oneshot::channel::<()>());
                 // An attempt blocks at times, so it has a thread while it has a place.
                 let counted = self.runner.is_stopped.subscribe();
@@ -179,7 +168,6 @@ impl Submitted {
     /// Returns nothing if the action has come back.
     async fn attempt(&self, place: Place, turn: &Turn) -> Result<Option<ActionRun>, BuildError> {
         let store = &self.runner.store;
-        let _shown = (place == Place::Here).then(|| self.runner.show_here(&self.action.label));
         let mut run = match place {
             Place::Elsewhere => match until_valid(|| self.offer(turn)).await {
                 Ok(run) => run,

@@ -63,7 +63,6 @@ impl Actions {
             options,
             engine,
             planner,
-            here: Default::default(),
             is_stopped: Default::default(),
         });
         Self { runner, images, current: Default::default() }
@@ -72,11 +71,6 @@ impl Actions {
     /// Returns the imported image that has a name.
     pub fn image(&self, name: &str) -> Option<ActionImage> {
         (self.images)(name)
-    }
-
-    /// Returns the labels of the actions that run on this machine, the oldest first.
-    pub fn running_here(&self) -> Vec<String> {
-        self.runner.here.lock().iter().filter_map(|it| Some(it.upgrade()?.to_string())).collect()
     }
 
     /// Returns the result that an action would have here, if this member has it, or with `asks_others`, another one.
@@ -170,9 +164,7 @@ async fn keep(
                     .saturating_sub(session.board().query(Offloader::running))
             };
             session.update(waiting);
-            is_alone
-                && options.policy.reach != Reach::Here
-                && workers::width(&options.home).total > 0
+            is_alone && options.policy.reach != Reach::Here && workers::width(&options.home) > 0
         });
         session.board().apply(Input::Tick);
         stretch.is_over.fetch_or(has_missed_node || last_use.elapsed() > IDLE, Ordering::Relaxed);

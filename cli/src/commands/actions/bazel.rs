@@ -92,7 +92,6 @@ pub(crate) fn run(store: &Store, args: &BazelArgs) -> Result<u8, CliError> {
         let signals = Signals::listen()?;
         tokio::select! {
             Err(error) = server.executor.serve(listener) => Err(CliError::io(&socket)(error)),
-            never = server.show_actions() => match never {},
             // After a signal, Bazel needs its server until it has cancelled its actions.
             status = run_to_end(start(&words, Command::spawn)?, signals) => Ok(code_of(status?)),
         }

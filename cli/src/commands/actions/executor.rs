@@ -76,7 +76,6 @@ async fn serve(server: &Server, store: &Store, port: Option<u16>) -> Result<(), 
         Some(served) = async { Some(executor.serve_with_token(on_port?, &token).await) } => served,
         released = executor.release_old_objects() => released,
         Err(error) = sum_up_builds(server, store) => return Err(error),
-        never = server.show_actions() => match never {},
         () = termination.requested() => Ok(()),
     };
     let _ = std::fs::remove_file(&socket);

@@ -31,9 +31,6 @@ const MARKS: [&str; 6] =
 /// Time in which the actions that were ended remove their files.
 const CLEANING: Duration = Duration::from_secs(5);
 
-/// Interval at which the actions that run here are shown.
-const SHOW_EVERY: Duration = Duration::from_secs(1);
-
 /// A server for the workspace around the working directory.
 struct Server {
     executor: Executor,
@@ -88,20 +85,6 @@ impl Server {
             workspace,
             slots,
         })
-    }
-
-    /// Shows the actions that run here in `mesh top`.
-    async fn show_actions(&self) -> ! {
-        let mut before = Vec::new();
-        loop {
-            tokio::time::sleep(SHOW_EVERY).await;
-            let now = self.executor.actions().running_here();
-            // A reader sees only the end of the log, which other actions move.
-            if !now.is_empty() || !before.is_empty() {
-                self.account.show_here(&now);
-            }
-            before = now;
-        }
     }
 
     /// Ends all actions.

@@ -13,16 +13,11 @@ use super::{counted, print_line};
 use crate::args::DoctorArgs;
 use crate::error::CliError;
 use crate::exit;
-use crate::ui::{Reader, stderr};
 
 pub(crate) fn run(args: &DoctorArgs) -> Result<(), CliError> {
     let checks = checks();
-    let reader = Reader::of_stdout();
-    let lists_all = args.verbose || reader == Reader::Script;
-    match reader {
-        _ if args.json => {}
-        Reader::Person => print_line(verdict(&checks, lists_all))?,
-        Reader::Script => stderr::write_line(verdict(&checks, lists_all)),
+    if !args.json {
+        print_line(verdict(&checks, args.verbose))?;
     }
     for check in &checks {
         if args.json {
@@ -32,7 +27,7 @@ pub(crate) fn run(args: &DoctorArgs) -> Result<(), CliError> {
                 "detail": check.detail,
                 "hint": check.hint,
             }))?;
-        } else if lists_all || check.status != Status::Works {
+        } else if args.verbose || check.status != Status::Works {
             print_line(line(check))?;
         }
     }

@@ -30,7 +30,7 @@ use crate::config::{self, BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::history::{self, History, Origin};
 use crate::record::summary::{LocalCall, WatchedCall};
-use crate::ui::{is_source, worded};
+use crate::ui::is_source;
 use crate::{exit, tool_call};
 
 /// Maximum number of differences that are shown to people.
@@ -134,29 +134,20 @@ fn explain_step(
             "differences": nearest.map(|nearest| nearest.differences),
         }));
     }
-    let what = if origin.reused {
-        worded("Its result came from the cache", "Its result was reused")
-    } else {
-        "The step ran"
-    };
+    let what = if origin.reused { "Its result came from the cache" } else { "The step ran" };
     match &nearest {
         Some(nearest) => nearest.print(what, file)?,
         None if origin.is_repeated => {
             print_line(format_args!(
-                "{what} again with the same inputs: {} had no result for them.",
-                worded("--no-cache was given, or the cache", "the memo")
+                "{what} again with the same inputs: --no-cache was given, or the cache had no result for them."
             ))?;
         }
         None if origin.reused => {
-            print_line(format_args!(
-                "{what}: {}.",
-                worded("the same step has run before", "the memo had the result of the same step")
-            ))?;
+            print_line(format_args!("{what}: the same step has run before."))?;
         }
         None => {
             print_line(format_args!(
-                "{what}: no earlier build {} has made the file.",
-                worded("on this machine", "in this home")
+                "{what}: no earlier build on this machine has made the file."
             ))?;
         }
     }
@@ -237,11 +228,8 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
                 call.program.ends_with(name) || is_watched && name == mesh_supervisor::KNOWN_TOOLS
             };
             let (outcome, words) = match settings.watch.value.iter().any(is_named) {
-                true => (
-                    "watched",
-                    worded("run while mesh records its files, unless it is cached", "be watched"),
-                ),
-                false => ("local", worded("not be cacheable", "run without mesh")),
+                true => ("watched", "run while mesh records its files, unless it is cached"),
+                false => ("local", "not be cacheable"),
             };
             return match json {
                 true => print_line(serde_json::json!({"outcome": outcome, "reason": reason})),
@@ -284,19 +272,14 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
         ));
     }
     match &nearest {
-        _ if step.is_known => print_line(worded(
-            "The cache has the result, so the call would run nothing.",
-            "The memo has the result, so the call would run nothing.",
-        ))?,
-        _ if has_run => print_line(worded(
-            "The call would run: the cache no longer has its result.",
-            "The call would run: the memo no longer has its result.",
-        ))?,
+        _ if step.is_known => {
+            print_line("The cache has the result, so the call would run nothing.")?
+        }
+        _ if has_run => print_line("The call would run: the cache no longer has its result.")?,
         Some(nearest) => nearest.print("The call would run", &made)?,
-        None => print_line(worded(
-            "The call would run: no earlier build on this machine has made its file.",
-            "The call would run: no earlier build in this home has made its file.",
-        ))?,
+        None => {
+            print_line("The call would run: no earlier build on this machine has made its file.")?
+        }
     }
     colleague.iter().try_for_each(print_colleague)?;
     print_path_dependence(step.path_bound.as_deref())
@@ -373,19 +356,16 @@ fn explain_local(
     json: bool,
 ) -> Result<(), CliError> {
     let describe = |call: &LocalCall, words: &str| {
-        print_line(format_args!("The {} {words}: {}.", worded("step", "call"), call.reason))?;
+        print_line(format_args!("The step {words}: {}.", call.reason))?;
         print_line(format_args!("  {}", call.argv.join(" ")))
     };
     let describe_watched = |it: &WatchedCall| {
         describe(
             &it.call,
             if it.reused {
-                worded(
-                    "came from the cache; mesh records its files",
-                    "was watched, and its result was reused",
-                )
+                "came from the cache; mesh records its files"
             } else {
-                worded("ran while mesh recorded its files for the cache", "was watched")
+                "ran while mesh recorded its files for the cache"
             },
         )
     };
@@ -411,7 +391,7 @@ fn explain_local(
     }
     match (local, writer.or_else(watched)) {
         (Some(call), _) if json => print_line(serde_json::json!({"file": file, "local": call})),
-        (Some(call), _) => describe(call, worded("was not cacheable", "ran without mesh")),
+        (Some(call), _) => describe(call, "was not cacheable"),
         (_, Some(it)) if json => print_line(serde_json::json!({"file": file, "watched": it})),
         (_, Some(it)) => describe_watched(it),
         (None, None) => {

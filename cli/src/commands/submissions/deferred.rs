@@ -42,7 +42,7 @@ pub(super) const OVERWRITE_HINT: &str = "move it away, or add --overwrite";
 struct Continuation {
     words: Vec<OsString>,
     directory: PathBuf,
-    /// Only in jobs of release 0.1.0. That of later ones is in their [`JobVariables`].
+    /// Only a stored job without [`JobVariables`] has one.
     environment: Vec<(OsString, OsString)>,
     commands: Vec<Deferred>,
     /// Standard output of the first command. Tests are reported again from their records, so for them it is

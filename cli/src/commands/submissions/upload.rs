@@ -44,10 +44,10 @@ pub(super) fn run(store: &Store, id: SubmissionId) -> Result<Reply, CliError> {
     })
 }
 
-/// Returns the running uploads. A node of an earlier release names none.
+/// Returns the running uploads.
 fn uploads(id: SubmissionId) -> Vec<UploadInfo> {
     match request_node(&Request::Uploads(id)) {
-        Ok(Reply::Details(json)) => serde_json::from_str(&json).unwrap_or_default(),
+        Ok(Reply::Uploads(uploads)) => uploads,
         _ => Vec::new(),
     }
 }

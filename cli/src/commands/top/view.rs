@@ -46,17 +46,13 @@ pub(super) struct View {
     first: usize,
     /// Number of members on the last screen.
     shown: usize,
-    /// A line for each of the latest builds, and for each step that runs in one.
+    /// A line for each of the latest builds.
     builds: Vec<String>,
 }
 
 impl View {
     pub(super) fn show_builds(&mut self, builds: &[Build]) {
-        self.builds.clear();
-        for build in builds {
-            self.builds.push(build_line(build));
-            self.builds.extend(build.here.iter().map(|it| format!("  here: {}", one_line(it))));
-        }
+        self.builds = builds.iter().map(build_line).collect();
     }
 
     pub(super) fn scroll(&mut self, lines: isize) {

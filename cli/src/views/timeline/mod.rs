@@ -48,9 +48,11 @@ enum Line {
     Cause(Cause),
     /// A run whose result did not count.
     Abandoned(Step),
+    /// Description of a step whose result came from the cache.
+    Cached(String),
     /// The counts of a build that runs.
     Progress(Totals),
-    /// Names of some steps that run in the process of the build, of which its node knows nothing.
+    /// Names of some steps that run in the process of the build.
     Here(Vec<String>),
     /// The last line, unless the build was killed. Further single calls may follow.
     End(End),
@@ -102,7 +104,7 @@ pub(crate) struct Totals {
     local: u64,
     watched: u64,
     abandoned: u64,
-    /// Release 0.2.0 has written none of the rest.
+    /// A stored log may have none of the rest.
     pub(crate) saved_ms: Option<i64>,
     pub(crate) saved_is_lower_bound: bool,
     work_ms: u64,
@@ -114,7 +116,7 @@ impl Totals {
         let Counts { run, elsewhere, reused, failed } = summary.steps();
         Self {
             elapsed_ms: Span::from(summary.elapsed).ms(),
-            run,
+            run: run + summary.failed_runs,
             elsewhere,
             reused,
             failed,

@@ -37,6 +37,7 @@ pub(crate) struct Timeline {
     members: Vec<String>,
     pub(crate) steps: Vec<Step>,
     abandoned: Vec<Step>,
+    cached: Vec<String>,
     /// Causes by the number of the step.
     pub(crate) causes: BTreeMap<usize, Cause>,
 }
@@ -96,6 +97,7 @@ impl Timeline {
             members: Vec::new(),
             steps: Vec::new(),
             abandoned: Vec::new(),
+            cached: Vec::new(),
             causes: BTreeMap::new(),
         };
         for line in lines(file.take(LOG_BYTES)) {
@@ -103,6 +105,7 @@ impl Timeline {
                 Line::Machine(member) => timeline.members.push(member),
                 Line::Step(step) => timeline.steps.extend(timeline.checked(step)),
                 Line::Abandoned(step) => timeline.abandoned.extend(timeline.checked(step)),
+                Line::Cached(text) => timeline.cached.push(text),
                 Line::Cause(cause) => _ = timeline.causes.insert(cause.step as usize, cause),
                 Line::Start(_) | Line::Progress(_) | Line::Here(_) | Line::End(_) => {}
             }
@@ -144,7 +147,7 @@ impl Timeline {
         let all = Vec::from_iter(self.steps.iter().chain(&self.abandoned));
         let mut order = Vec::from_iter(0..all.len());
         order.sort_by_key(|it| all[*it].begin);
-        // In a log of release 0.2.0, a member has one number for its thunks and another for its commands.
+        // In a stored log, a member may have one number for its thunks and another for its commands.
         let mut names = vec!["this machine".to_owned()];
         let machines = Vec::from_iter(self.members.iter().map(|it| position(&mut names, name(it))));
         let (mut ends, mut places) = (vec![Vec::new(); names.len()], vec![(0, 0); order.len()]);
@@ -164,6 +167,7 @@ impl Timeline {
             machines: machines.collect(),
             steps: cells.by_ref().take(self.steps.len()).collect(),
             abandoned: cells.collect(),
+            cached: &self.cached,
             critical,
         };
         serde_json::to_string(&page).unwrap_or_default()
@@ -179,5 +183,6 @@ struct TimelinePage<'a> {
     machines: Vec<Value>,
     steps: Vec<StepCells<'a>>,
     abandoned: Vec<StepCells<'a>>,
+    cached: &'a [String],
     critical: Vec<usize>,
 }

@@ -5,7 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::time::Span;
@@ -15,9 +15,6 @@ use super::{
     Totals, files,
 };
 use crate::record::runs::{Run, RunEnd, Subject};
-
-/// Minimum interval between two writes that a reader of a running build sees.
-const FLUSH_EVERY: Duration = Duration::from_secs(1);
 
 /// Maximum number of running steps that are named. They have to fit into the end of a log.
 const HERE_MAX: usize = 8;
@@ -30,7 +27,6 @@ pub(crate) struct TimelineWriter {
     file: Option<BufWriter<File>>,
     start: Start,
     began: Instant,
-    flushed: Instant,
     redaction: Redaction,
     machines: HashMap<String, usize>,
     /// The step that has made each output.
@@ -38,6 +34,7 @@ pub(crate) struct TimelineWriter {
     /// Numbers of the steps by the names under which they were planned.
     planned: HashMap<ThunkName, u32>,
     steps: u32,
+    cached: u32,
     /// Totals at the last end.
     totals: Totals,
 }
@@ -67,12 +64,12 @@ impl TimelineWriter {
             file: None,
             start,
             began,
-            flushed: began,
             redaction,
             machines,
             makers,
             planned,
             steps: 0,
+            cached: 0,
             totals,
         }
     }
@@ -80,6 +77,10 @@ impl TimelineWriter {
     /// Ends this log, and begins another one for the same command.
     pub(crate) fn next(self, began: Instant) -> Self {
         Self::new(self.home, &self.start.command, Path::new(&self.start.directory), began)
+    }
+
+    pub(crate) fn home(&self) -> &Path {
+        &self.home
     }
 
     /// Returns the name of the file, if there is one.
@@ -99,18 +100,15 @@ impl TimelineWriter {
                 step.failure = Some(self.redaction.apply(reason));
                 return self.write(&Line::Abandoned(step));
             }
-            (RunEnd::Finished { .. }, Subject::Command(end)) => {
-                step.failure = (end.code != 0).then(|| format!("exit status {}", end.code));
+            (RunEnd::Finished { failure, .. }, Subject::Command(end)) => {
+                step.failure = failure.clone();
                 step.uncacheable = end.uncacheable.as_ref().map(|it| self.redaction.apply(it));
             }
-            (
-                RunEnd::Finished { has_succeeded, outputs, .. },
-                Subject::Thunk { planned, thunk, .. },
-            ) => {
+            (RunEnd::Finished { failure, outputs, .. }, Subject::Thunk { planned, thunk, .. }) => {
                 let after =
                     thunk.values().iter().filter_map(|input| self.makers.get(input)).max().copied();
                 step.after = after.map(|(_, number)| number);
-                step.failure = (!has_succeeded).then(|| "the program failed".to_owned());
+                step.failure = failure.clone();
                 self.planned.insert(*planned, self.steps);
                 let chain = (after.unwrap_or_default().0 + run.length(), self.steps);
                 // Unrelated steps write and read empty files.
@@ -122,26 +120,33 @@ impl TimelineWriter {
         self.write(&Line::Step(step));
     }
 
-    /// Lets readers see that the build runs, and its counts from time to time.
-    pub(crate) fn show_progress(&mut self, now: Instant, totals: impl FnOnce() -> Totals) {
-        self.create();
-        if now.saturating_duration_since(self.flushed) >= FLUSH_EVERY && self.steps < STEPS_MAX {
-            self.flushed = now;
-            let elapsed_ms = Span::from(now - self.began).ms();
-            self.write(&Line::Progress(Totals {
-                elapsed_ms,
-                saved_ms: None,
-                ..self.totals.and(totals())
-            }));
+    /// Names a step whose result came from the cache.
+    pub(crate) fn add_cached(&mut self, text: &str) {
+        if self.cached < STEPS_MAX {
+            self.cached += 1;
+            self.create();
+            self.write(&Line::Cached(self.redacted(text)));
+        }
+    }
+
+    /// Lets readers see the counts so far, and some of the steps that run in this process.
+    pub(crate) fn show_progress<'a>(
+        &mut self,
+        totals: Totals,
+        here: impl Iterator<Item = &'a str>,
+    ) {
+        if self.steps < STEPS_MAX {
+            let elapsed_ms = Span::from(self.began.elapsed()).ms();
+            let totals = Totals { elapsed_ms, saved_ms: None, ..self.totals.and(totals) };
+            self.write(&Line::Progress(totals));
+            self.write(&Line::Here(here.take(HERE_MAX).map(|it| self.redacted(it)).collect()));
             self.flush();
         }
     }
 
-    /// Lets readers see the steps that run in this process.
-    pub(crate) fn show_here(&mut self, names: &[String]) {
-        let names = names.iter().take(HERE_MAX).map(|it| self.redaction.apply(it));
-        self.write(&Line::Here(names.collect()));
-        self.flush();
+    /// Returns a text without the secrets of this process.
+    pub(crate) fn redacted(&self, text: &str) -> String {
+        self.redaction.apply(text)
     }
 
     /// Records planned thunks, each with the one that made its file before.
@@ -186,7 +191,8 @@ impl TimelineWriter {
         }
     }
 
-    fn create(&mut self) {
+    /// Lets readers see that the build runs.
+    pub(crate) fn create(&mut self) {
         if !std::mem::replace(&mut self.is_created, true) {
             self.file = create(&self.home, self.start.at_ms).ok().map(BufWriter::new);
             self.write(&Line::Start(self.start.clone()));

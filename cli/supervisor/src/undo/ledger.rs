@@ -162,7 +162,7 @@ pub(super) enum Origin {
     Unsure(Writer),
     /// Another program has changed it.
     Foreign,
-    /// The ledger has no note of the path. Journals of mesh 0.1.0 have no notes at all.
+    /// The ledger has no note of the path. A stored journal may have no notes at all.
     Unknown,
 }
 

@@ -1,8 +1,7 @@
 //! Programs that stay for the next thunk, because their start is expensive.
 //!
 //! A thunk offers that by setting [`VARIABLE`]. Thunks that differ only in their files below [`RUN_FILES`] may then share a
-//! sandbox, one after another. `docs/reference/thunk.md` has the protocol. An engine is free to ignore the offer, as those
-//! of earlier releases do.
+//! sandbox, one after another. `docs/reference/thunk.md` has the protocol. An engine is free to ignore the offer.
 //!
 //! Goals: a resting program uses no core and soon ends; each run has the whole time limit and its own usage; a thunk never
 //! fails because of an earlier one. Non-goal: protecting these thunks from each other.

@@ -16,13 +16,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::super::identity::{IdentityError, Replace, write_private};
-use super::{MembershipError, version_1};
+use super::{MembershipError, migrate};
+
+/// Number of rosters with 4,096 members, as many revocations, and 1,024 farewells.
+const ROSTERS_MAX: u64 = 1 + (4096 + 4096 + 1024) / limits::ROSTER_ENTRIES as u64;
 
 /// Format of the main file. Its maximum size follows from that of its content, mostly members.
-pub(super) const FILE_FORMAT: Format = Format {
-    magic: *b"\x89MBOOK\0\x03",
-    bytes_max: 2 * limits::ROSTER_BYTES * limits::ROSTER_MESSAGES as u64,
-};
+pub(super) const FILE_FORMAT: Format =
+    Format { magic: *b"\x89MBOOK\0\x03", bytes_max: 2 * limits::ROSTER_BYTES * ROSTERS_MAX };
 
 /// Format of the previous version, which had no checksum.
 const UNSEALED_FORMAT: Format = Format { magic: *b"\x89MBOOK\0\x02", ..FILE_FORMAT };
@@ -44,7 +45,7 @@ const SEAL_BYTES: usize = 32;
 /// Reads the main file; `None` if there is none.
 pub(super) fn read_state(path: &Path) -> Result<Option<State>, MembershipError> {
     read(path, FILE_FORMAT, |bytes| {
-        version_1::decode(bytes).unwrap_or_else(|| match codec::decode(UNSEALED_FORMAT, bytes) {
+        migrate::decode(bytes).unwrap_or_else(|| match codec::decode(UNSEALED_FORMAT, bytes) {
             Err(CodecError::Version(version)) if FILE_FORMAT.magic.ends_with(&[version]) => {
                 unseal(FILE_FORMAT, bytes)
             }

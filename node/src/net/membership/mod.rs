@@ -4,7 +4,7 @@
 //! MESH_HOME/identity/node.key       key of this node
 //! MESH_HOME/identity/mesh.key       key of the mesh, on the machine that created it
 //! MESH_HOME/identity/membership     certificate, members, revocations, farewells and tickets
-//! MESH_HOME/identity/annex          facts that release 0.1.0 does not know: sponsors, absent members
+//! MESH_HOME/identity/annex          sponsors and absent members
 //! MESH_HOME/identity/refusers       members that refuse this node as revoked, if there are any
 //! MESH_HOME/identity/verdicts       convictions of volunteers, if there are any
 //! MESH_HOME/identity/standing       results of the checks of workers, if there were any
@@ -13,8 +13,8 @@
 
 mod error;
 mod file;
+mod migrate;
 mod shared;
-mod version_1;
 
 use std::io;
 use std::ops::{Deref, DerefMut};

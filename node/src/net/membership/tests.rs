@@ -318,7 +318,7 @@ fn a_file_of_the_first_version_can_be_read() {
     let home = tempfile::tempdir().unwrap();
     let founder = Membership::found(home.path(), "founder", NOW_S).unwrap();
     let path = home.path().join("identity/membership");
-    let old = version_1::encode(founder.state());
+    let old = migrate::encode(founder.state());
     std::fs::write(&path, &old).unwrap();
     let mut read = reopen(home.path());
     for peer in [PEER, OTHER] {

@@ -16,7 +16,6 @@ use libp2p::{PeerId, StreamProtocol, kad, mdns};
 use mesh_protocol::limits;
 use mesh_protocol::wire::admission::MeshId;
 
-use super::super::Topic;
 use super::super::interfaces;
 use super::super::streams::Streams;
 use super::reach::Circuits;
@@ -31,8 +30,7 @@ pub(super) type Gossipsub =
 /// Kademlia, used only as a routing table. [`crate::records`] keeps the records.
 pub(super) type Kademlia = kad::Behaviour<MemoryStore>;
 
-/// Maximum number of message ids in one IHAVE or IWANT. A node of release 0.1.0 closes its stream
-/// at a message of more than 4,608 bytes, and an id takes 73.
+/// Maximum number of message ids in one IHAVE or IWANT. An id takes 73 bytes, and all have to fit into one message.
 const GOSSIP_IDS: usize = 60;
 
 /// Time after which a query for the closest members ends with its results so far.
@@ -45,17 +43,14 @@ const CONNECTIONS_PER_PEER: u32 = 6;
 /// A topic of gossipsub.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Subject {
-    /// Messages that only those accept who know their author.
-    Plain(Topic),
-    /// [`mesh_protocol::wire::card::Announcement`]. Release 0.1.0 does not have it.
+    /// Revocations, which only those accept who know their author.
+    Revocations,
+    /// [`mesh_protocol::wire::card::Announcement`].
     Announcements,
 }
 
-const SUBJECTS: [(Subject, &str); 3] = [
-    (Subject::Plain(Topic::Offers), "offers"),
-    (Subject::Plain(Topic::Revocations), "revocations"),
-    (Subject::Announcements, "announcements"),
-];
+const SUBJECTS: [(Subject, &str); 2] =
+    [(Subject::Revocations, "revocations"), (Subject::Announcements, "announcements")];
 
 #[derive(NetworkBehaviour)]
 pub(super) struct Behaviour {

@@ -8,9 +8,8 @@ use super::super::membership::{Member, Membership, Standing, now_s};
 use super::event_loop::SwarmLoop;
 use super::{MemberInfo, ReachReport};
 
-/// Details of a node and the members that it knows. They travel as JSON, so that a field with a default can be added.
+/// Details of a node and the members that it knows.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Details {
     /// Expiry of this node's certificate, in seconds since 1970; `None` before it has one.
     pub expires_s: Option<u64>,
@@ -22,10 +21,9 @@ pub struct Details {
     pub warnings: Vec<String>,
     /// The listed members, then the absent ones.
     pub members: Vec<MemberDetails>,
-    /// Relays and routes; `None` unless a node of this version runs.
+    /// Relays and routes; `None` unless a node runs.
     pub reach: Option<ReachReport>,
     /// Recent withdrawals of the results of volunteers. Each has a warning too.
-    #[serde(default)]
     pub withdrawals: Vec<crate::leasing::Withdrawal>,
     /// Withdrawals that follow unless a running trial excuses their volunteer.
     pub disputes: Vec<crate::leasing::Withdrawal>,

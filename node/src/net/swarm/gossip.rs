@@ -69,24 +69,14 @@ impl Gossip {
         self.last_public_offer = Some(offer);
     }
 
-    /// Gossips a message. An offer travels with the card, and also alone while a member has not shown a card.
-    pub(super) fn publish(
-        &mut self,
-        net: &mut Connections,
-        topic: Topic,
-        message: Vec<u8>,
-        has_new_neighbour: bool,
-    ) {
-        if topic == Topic::Offers {
+    /// Gossips a message. An offer travels with the card.
+    pub(super) fn publish(&mut self, net: &mut Connections, topic: Topic, message: Vec<u8>) {
+        if topic == Topic::Revocations {
+            self.send_gossip(net, Subject::Revocations, message);
+        } else {
             self.last_offer = Some(message.clone());
-            self.announce(net, Some(message.clone()));
-            if !has_new_neighbour
-                && !self.directory.locked(|registry, it| it.has_cardless_member(registry, now_s()))
-            {
-                return;
-            }
+            self.announce(net, Some(message));
         }
-        self.send_gossip(net, Subject::Plain(topic), message);
     }
 
     /// Signs a new card if this node needs one, or if `is_forced`, and announces it.
@@ -140,16 +130,10 @@ impl Gossip {
         let author = message.source.as_ref().and_then(from_libp2p);
         let Some((subject, from)) = subject.zip(author) else { return MessageAcceptance::Reject };
         match subject {
-            // It would break the streams to nodes of release 0.1.0.
-            Subject::Plain(topic) if message.data.len() > topic.bytes_max() => {
-                MessageAcceptance::Reject
-            }
             Subject::Announcements => self.on_announcement(net, from, &message.data, heard),
-            Subject::Plain(Topic::Offers) => self.on_offer(net, from, message.data),
             // The author may be a member that this node does not know yet.
-            Subject::Plain(_) if net.roles(from).is_none() => MessageAcceptance::Ignore,
-            Subject::Plain(Topic::Revocations) => self.on_revocation(net, &message.data, heard),
-            Subject::Plain(Topic::PublicOffers) => MessageAcceptance::Reject,
+            Subject::Revocations if net.roles(from).is_none() => MessageAcceptance::Ignore,
+            Subject::Revocations => self.on_revocation(net, &message.data, heard),
         }
     }
 

@@ -27,6 +27,16 @@ struct Totals {
     executed: u64,
     local_count: u64,
     misses: BTreeMap<MissCause, u64>,
+    commands: Commands,
+    tests: Commands,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Commands {
+    reused: u64,
+    here: u64,
+    elsewhere: u64,
 }
 
 /// Returns the use by this member. Blocks.
@@ -35,6 +45,10 @@ pub(super) fn own(store: &Store) -> CacheUse {
     let totals: Totals = serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
     let mut own = CacheUse::default();
     (own.members, own.reused, own.executed) = (1, totals.reused, totals.executed);
+    for Commands { reused, here, elsewhere } in [totals.commands, totals.tests] {
+        own.reused = own.reused.saturating_add(reused);
+        own.executed = own.executed.saturating_add(here).saturating_add(elsewhere);
+    }
     own.misses = MissCause::ALL.map(|(cause, ..)| totals.misses.get(&cause).copied().unwrap_or(0));
     own.uncacheable = totals.local_count;
     own.first_day = summary_of(store).days().find(|(_, it)| it.steps > 0).map(|(day, _)| day);

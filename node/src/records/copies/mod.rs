@@ -13,7 +13,7 @@
 mod cache_use;
 mod deputies;
 mod keeper;
-mod released_ledger;
+mod migrate;
 mod sender;
 mod sweeps;
 mod withdrawals;
@@ -55,7 +55,7 @@ use crate::net::served_streams::ServedStreams;
 use crate::net::swarm::SwarmHandle;
 use crate::net::{Network, Service};
 
-/// File in a home in which release 0.3.0 kept attestations. A node moves them into the store.
+/// File in a home with attestations that a node has yet to move into the store.
 pub const COPIES_FILE: &str = "copies";
 
 /// Time in which a member has to say which results it has. It bounds the delay of `mesh stop` by a suspended member.
@@ -75,7 +75,7 @@ pub fn has_copies_of_others(home: &Path, own: PeerId) -> bool {
         }
         Ok::<_, StoreError>(is_found)
     };
-    released_ledger::has_other_builder(&home.join(COPIES_FILE), own) || in_store().unwrap_or(true)
+    migrate::has_other_builder(&home.join(COPIES_FILE), own) || in_store().unwrap_or(true)
 }
 
 /// Returns the summary of the copies that have not expired. Blocks.
@@ -89,7 +89,6 @@ fn summary_of(store: &Store) -> Summary {
 
 /// State of the copies of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct CopyCounts {
     /// Results that the node has built or keeps for the mesh.
     pub kept: usize,
@@ -327,7 +326,7 @@ impl Records {
         keeps_all: bool,
     ) -> Result<(), StoreError> {
         let store = &self.shared.store;
-        released_ledger::migrate(&home.join(COPIES_FILE), store)?;
+        migrate::migrate(&home.join(COPIES_FILE), store)?;
         // A later job in the same home has another identity.
         if !swarm.is_ephemeral() {
             store.copies().begin_membership()?;

@@ -22,7 +22,7 @@ pub enum Isolation {
     /// Namespaces of its own, and a filter of system calls.
     Sandbox,
     /// None: only its paths are mapped to a directory, and the platform around a temporary node protects the host. It is
-    /// the weakest level. Releases before 0.3.0 cannot decode it, and a thunk cannot name it.
+    /// the weakest level. A thunk cannot name it.
     Mapped,
 }
 

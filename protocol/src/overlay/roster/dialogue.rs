@@ -77,7 +77,7 @@ impl Dialogue {
             (Expected::Entries, RosterMessage::Cards(all)) => {
                 Step::Changed(intake(roster).cards(all))
             }
-            (Expected::Entries, RosterMessage::Verdicts(all)) => {
+            (Expected::Entries, RosterMessage::Convictions(all)) => {
                 Step::Changed(intake(roster).convictions(&all))
             }
             (Expected::Entries, RosterMessage::Total(total)) => Step::Total(total),

@@ -10,10 +10,6 @@ use crate::wire::admission::{Conviction, PeerRegistry as _, Revocation};
 use crate::wire::card::{Card, CardFace, RosterMessage};
 use crate::wire::roster::{Profile, Roster, RosterMember, RosterNote};
 
-/// Time for which a member without a card is taken to be running, in seconds. Its entry is renewed
-/// daily.
-const CARDLESS_SEEN_S: u64 = 2 * 24 * 60 * 60;
-
 /// The part of a roster that the [`Registry`] lacks: the cards, which are not saved.
 #[derive(Debug, Default)]
 pub struct Directory {
@@ -109,12 +105,6 @@ impl Directory {
         self.others.retain(|peer| registry.member(peer).is_some());
     }
 
-    /// Returns true if a member without a card may be running.
-    pub fn has_cardless_member(&self, registry: &Registry<impl SigningKey>, now_s: u64) -> bool {
-        let is_recent = |member: &Member| now_s.saturating_sub(member.seen_s) < CARDLESS_SEEN_S;
-        registry.members().any(|(peer, member)| is_recent(member) && self.others.of(peer).is_none())
-    }
-
     /// Returns the messages that introduce this node: a note, its card and the total of its roster.
     pub fn introduction(
         &self,
@@ -175,7 +165,7 @@ impl Directory {
         all.extend(
             convictions
                 .chunks(limits::ROSTER_ENTRIES)
-                .map(|it| RosterMessage::Verdicts(it.to_vec())),
+                .map(|it| RosterMessage::Convictions(it.to_vec())),
         );
         all
     }

@@ -146,11 +146,6 @@ impl Exchange {
         self.neighbours.get(&peer) == Some(&true)
     }
 
-    /// Returns true if a neighbour has yet to introduce itself.
-    pub fn has_new_neighbour(&self) -> bool {
-        self.neighbours.values().any(|is_introduced| !is_introduced)
-    }
-
     fn introduced(&self) -> impl Iterator<Item = PeerId> {
         self.neighbours.iter().filter(|(_, is_introduced)| **is_introduced).map(|(peer, _)| *peer)
     }

@@ -119,8 +119,8 @@ impl Repair {
             .then(|| self.urgent_at().map_or(regular, |at| at.min(regular)))
     }
 
-    /// Returns the days to sweep, in place of those of a sweep that runs. A keeper without a summary has not answered,
-    /// or has an earlier release. A node that leaves needs only one other copy of each result.
+    /// Returns the days to sweep, in place of those of a sweep that runs. A keeper without a summary has not answered.
+    /// A node that leaves needs only one other copy of each result.
     pub fn begin(
         &mut self,
         now: Time,

@@ -9,7 +9,7 @@ use super::{Claims, Effect};
 use crate::limits;
 use crate::peer::{PeerId, StreamId};
 use crate::time::Time;
-use crate::wire::claim::{FromWorker, Open, Window, progress_mark};
+use crate::wire::claim::{FromWorker, Open, Window};
 
 impl Claims {
     /// Starts fetched jobs while slots are free.
@@ -161,8 +161,7 @@ impl Claims {
         self.next_stream += 1;
         self.last_claim = Some(now);
         let window = self.window(peer, None);
-        let mut holds = self.offer_table.held_of(&peer, &self.holds);
-        holds.insert(progress_mark());
+        let holds = self.offer_table.held_of(&peer, &self.holds);
         self.streams.insert(id, Stream::new(now, peer, window));
         effects.push(Effect::Open(id, peer, Open { capabilities: self.me, window, holds }));
     }

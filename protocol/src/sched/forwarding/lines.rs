@@ -36,8 +36,6 @@ struct Line {
     bytes_per_s: Option<u64>,
     /// Time until which the member is not used as a forwarder.
     avoided_until: Time,
-    /// Time until which the member counts as a node of release 0.1.0.
-    plain_until: Time,
 }
 
 impl Line {
@@ -64,11 +62,6 @@ impl Lines {
         }
     }
 
-    /// Records that a member does not provide forwarded transfers.
-    pub fn record_refusal(&mut self, now: Time, peer: PeerId) {
-        self.line_mut(peer).plain_until = now + limits::FORWARDING_PAUSE;
-    }
-
     /// Records the end of a request to a forwarder.
     pub fn record_forwarder(&mut self, now: Time, forwarder: PeerId, end: ForwarderEnd) {
         match end {
@@ -83,11 +76,6 @@ impl Lines {
         self.line_mut(forwarder).avoided_until = now + limits::FORWARDING_PAUSE;
     }
 
-    /// Returns true if a member has lately refused a forwarded transfer.
-    pub fn is_plain(&self, now: Time, peer: PeerId) -> bool {
-        now < self.line(peer).plain_until
-    }
-
     /// Returns the role in which to ask an origin, or `None` for a plain transfer. `failed` has the
     /// forwarders that have failed in this fetch.
     pub fn role_of(&self, now: Time, origin: PeerId, failed: &BTreeSet<PeerId>) -> Option<Role> {
@@ -97,7 +85,7 @@ impl Lines {
             unreachable >= limits::FORWARDING_ATTEMPTS && now < last + limits::FORWARDING_PAUSE;
         let is_fast = line.bytes_per_s.is_some_and(|it| it >= limits::FAST_BYTES_PER_S);
         let has_given_up = failed.len() >= limits::FORWARDING_ATTEMPTS as usize;
-        if is_isolated || is_fast || has_given_up || self.is_plain(now, origin) {
+        if is_isolated || is_fast || has_given_up {
             return None;
         }
         let avoided = self.lines.iter().filter(|(_, line)| now < line.avoided_until);

@@ -61,18 +61,12 @@ pub(in crate::sched) struct Claimant {
     /// Its ticket, if it is a volunteer.
     pub(super) cohort: Option<Cohort>,
     pub(in crate::sched) capabilities: Capabilities,
-    /// False if its jobs cannot watch system calls, as those of [commands](super::Input::Command) do.
-    pub(in crate::sched) runs_commands: bool,
     pub(super) standing: Standing,
     pub(super) window: Window,
     /// See [`Progress::reserve`](crate::wire::claim::Progress::reserve).
     pub(super) reserve: u32,
     /// Time from which it may take over runs. Cores that the owner has only just left may be busy again at once.
     pub(super) relieves_from: Time,
-    /// True if it accepts the messages that are newer than release 0.2.0.
-    pub(super) is_current: bool,
-    /// True if it is trusted to report a lack of progress, and continues long jobs without a stream.
-    pub(super) resumes: bool,
     /// Time of its claim.
     pub(super) opened: Time,
     /// Time until which other workers may answer the same offer.
@@ -105,13 +99,10 @@ impl Claimant {
             name: String::new(),
             cohort: None,
             capabilities,
-            runs_commands: true,
             standing: Standing::default(),
             window,
             reserve: 0,
             relieves_from: now,
-            is_current: false,
-            resumes: false,
             opened: now,
             wave_end: now,
             leases: BTreeSet::new(),
@@ -124,6 +115,11 @@ impl Claimant {
             holds: Holds::default(),
             line: Line::default(),
         }
+    }
+
+    /// Returns true unless it is a volunteer. It may then report a lack of progress, and continue jobs without a stream.
+    pub(super) fn is_trusted(&self) -> bool {
+        self.cohort.is_none()
     }
 
     pub(super) fn is_own(&self) -> bool {

@@ -110,7 +110,7 @@ pub(super) fn drop_claimant(s: &mut Schedule, id: ClaimantId, loss: Loss, reason
 /// Lets the run of a removed lease [wait for its lost worker](super::resumption), if that is worth it.
 fn await_return(s: &mut Schedule, lease: &ActiveLease, loss: Loss) -> Option<()> {
     let (worker, task) = (s.table.claimants.get(lease.claimant)?, s.table.task(lease.run)?);
-    let peer = worker.peer.filter(|_| worker.resumes && task.leases.is_empty())?;
+    let peer = worker.peer.filter(|_| worker.is_trusted() && task.leases.is_empty())?;
     let (now, ran) = (s.now, lease.ran(s.now));
     let (wait, silence) = match loss {
         Loss::Closed => (limits::REOPEN_WAIT, Span::ZERO),

@@ -128,7 +128,7 @@ impl<'a> Lateness<'a> {
             let is_alone = self.witnesses(lease, (Phase::Return, ended)) == 0;
             return (urgency.filter(|_| is_alone), Span::ZERO);
         }
-        if !holder.resumes && !holder.is_own() {
+        if !holder.is_trusted() {
             return (urgency, steady);
         }
         // The first runs of a kind that end are its shortest. While most have not ended, a run that its machine reports

@@ -115,34 +115,61 @@ use crate::wire::standing::Testimony;
 /// Number of tasks, claimants and outputs up to which each input checks the invariants.
 const CHECKED_ALWAYS: usize = 128;
 
+/// A run that may start, with its description.
+#[derive(Debug)]
+pub struct Ready {
+    /// Identifies the run for the force machine.
+    pub run: RunId,
+    /// Name of the thunk.
+    pub name: ThunkName,
+    /// Content of the thunk.
+    pub thunk: Arc<Thunk>,
+    /// B-level of the thunk.
+    pub level: Level,
+    /// Wishes for its place and its outputs.
+    pub wish: Wish,
+    /// Members that may get it; `None` for all trusted ones.
+    pub audience: Option<Arc<Audience>>,
+    /// The session whose slots it uses on this machine.
+    pub session: Option<SessionId>,
+    /// True if its session does not repeat it after a failure.
+    pub is_final: bool,
+    /// True for a command. After a failure, its session runs it without a sandbox, which says nothing about the worker.
+    pub is_command: bool,
+    /// True if it belongs to a job that this node leads for another member.
+    pub is_guest: bool,
+}
+
+impl Ready {
+    /// Returns a plain run that all trusted members may get.
+    pub fn new(run: RunId, name: ThunkName, thunk: Arc<Thunk>, level: Level) -> Self {
+        let (wish, audience, session) = (Wish::default(), None, None);
+        let (is_final, is_command, is_guest) = (false, false, false);
+        Self { run, name, thunk, level, wish, audience, session, is_final, is_command, is_guest }
+    }
+}
+
+impl From<Ready> for Input {
+    fn from(ready: Ready) -> Self {
+        Self::Ready(Box::new(ready))
+    }
+}
+
 /// Input of the state machine.
 #[derive(Debug)]
 pub enum Input {
     /// The force machine wants this run: its [`Effect::Start`](crate::sched::force::Effect::Start).
-    Ready {
-        /// Identifies the run for the force machine.
-        run: RunId,
-        /// Name of the thunk.
-        name: ThunkName,
-        /// Content of the thunk.
-        thunk: Arc<Thunk>,
-        /// B-level of the thunk.
-        level: Level,
-    },
+    Ready(Box<Ready>),
     /// Updated b-levels of these runs.
     Levels(Vec<(RunId, Level)>),
     /// The force machine no longer wants this run.
     Stop(RunId),
-    /// Sets whether there are other members that could run thunks that fail on this machine.
-    Others(bool),
     /// Sets the connected members that get leases first, before this machine.
     Prefer(BTreeSet<PeerId>),
     /// Sets the number of cores of this machine that may be busy.
     OwnSlots(u32),
     /// Sets the number of cores that thunks claimed from other members keep busy. Only runs of guests wait for them.
     Claimed(u32),
-    /// The run of the next input, an [`Input::Ready`], belongs to a job that this node leads for another member.
-    Guest(RunId),
     /// Stop the runs of guests on this machine, and requeue them.
     EvictGuests,
     /// A run on this machine ended.
@@ -163,8 +190,6 @@ pub enum Input {
     Place(RunId, Option<PeerId>),
     /// The worker of a [quiet](super::member::Simulation::is_quiet) stream is gone, and will have been silent for too long at this time.
     Silent(StreamId, Time),
-    /// Wishes for the run of the next [`Input::Ready`].
-    Wish(RunId, Wish),
     /// A build needs these [kept](Effect::Kept) outputs on this machine.
     Bring(Vec<ValueName>),
     /// The answer to [`Effect::Copy`], with the outputs that did not arrive.
@@ -175,8 +200,6 @@ pub enum Input {
     Relayed(PeerId, bool),
     /// Like [`Input::Opened`], for a member whose name and role are known. A volunteer must be reported this way.
     OpenedBy(StreamId, Box<Grant>, Open),
-    /// Members that may get the run of the next [`Input::Ready`]. Without this, all trusted ones may.
-    Audience(RunId, Arc<Audience>),
     /// Like [`Input::OwnEnded`] after a success, with the streams that results of volunteers are compared with.
     OwnReduced(LeaseId, Box<Reduction>),
     /// Sets the standing of the volunteers, before the first one claims.
@@ -189,8 +212,6 @@ pub enum Input {
     Excluded(PeerId),
     /// Like [`Input::OutputsFetched`], if an audit has run the thunk here, and that end takes the place of the worker's.
     Replaced(LeaseId, Result<Box<Reduction>, Failure>),
-    /// Session of the run of the next [`Input::Ready`].
-    Session(RunId, SessionId),
     /// Sets the number of this machine's cores that the runs of a session may keep busy, within [`Input::OwnSlots`].
     /// A session begins and ends with none.
     SessionSlots(SessionId, u32),
@@ -198,30 +219,18 @@ pub enum Input {
     Testimony(Box<Testimony>),
     /// Sets the run times of earlier builds, before the first run.
     History(Box<History>),
-    /// Like [`Input::Others`], with the number of those members.
+    /// Sets the number of other members that could run thunks that fail on this machine.
     Members(usize),
-    /// The session of the next [`Input::Ready`] does not repeat the run after a failure.
-    Final(RunId),
     /// The next result of this lease describes a failure, as that of a failed test does.
     ReportsFailure(LeaseId),
     /// Sets the number of cores that the owner's processes leave to the runs of guests.
     Free(u32),
-    /// The next [`Input::Ready`] is a command. After a failure, its session runs it without a sandbox, which says
-    /// nothing about the worker.
-    Command(RunId),
 }
 
 impl Input {
     /// Returns true if it gives no claimant room, and no task a reason to start.
     fn is_description(&self) -> bool {
-        use Input::{
-            Audience, Command, Final, Guest, Levels, ReportsFailure, Session, Silent, Wish,
-        };
-        let is_of_run = matches!(
-            self,
-            Wish(..) | Audience(..) | Session(..) | Final(_) | Command(_) | Guest(_)
-        );
-        is_of_run || matches!(self, Silent(..) | ReportsFailure(_) | Levels(_))
+        matches!(self, Self::Silent(..) | Self::ReportsFailure(_) | Self::Levels(_))
     }
 }
 
@@ -367,28 +376,6 @@ pub struct Leases {
     retry: Option<Time>,
     /// Number of tasks that have become ready.
     order: u64,
-    next: NextRun,
-}
-
-/// Inputs that describe the run of the next [`Input::Ready`].
-#[derive(Default)]
-struct NextRun {
-    run: Option<RunId>,
-    wish: Wish,
-    audience: Option<Arc<Audience>>,
-    session: Option<SessionId>,
-    is_final: bool,
-    is_command: bool,
-}
-
-impl NextRun {
-    /// Returns the description of a run, and drops that of any other.
-    fn of(&mut self, run: RunId) -> &mut Self {
-        if self.run != Some(run) {
-            *self = Self { run: Some(run), ..Self::default() };
-        }
-        self
-    }
 }
 
 impl Leases {
@@ -411,7 +398,6 @@ impl Leases {
             is_directed: false,
             retry: None,
             order: 0,
-            next: NextRun::default(),
         }
     }
 
@@ -460,10 +446,7 @@ impl Leases {
                 "its stream broke",
             ),
 
-            Input::Ready { run, name, thunk, level } => {
-                let task = Task::new(s.now, run, name, thunk, level);
-                self.on_ready(task);
-            }
+            Input::Ready(ready) => self.on_ready(*ready),
             Input::Place(run, peer) => self.place(run, peer),
             Input::Stop(run) => drop(s.remove(run, false)),
             Input::Prefer(peers) => {
@@ -476,7 +459,6 @@ impl Leases {
                 s.table.claimants.values().for_each(|it| s.record.record_claim(it));
                 s.update_all_standings();
             }
-            Input::Others(others) => s.members = others.into(),
             Input::Members(members) => s.members = members,
             Input::Relayed(peer, is_relayed) => s.table.claimants.set_relayed(peer, is_relayed),
             Input::Left(peer) => {
@@ -518,13 +500,7 @@ impl Leases {
                 varying.into_iter().for_each(|run| s.table.make_private(run));
             }
 
-            // These only describe a run, a lease or a stream.
-            Input::Wish(run, wish) => self.next.of(run).wish = wish,
-            Input::Audience(run, audience) => self.next.of(run).audience = Some(audience),
-            Input::Session(run, session) => self.next.of(run).session = Some(session),
-            Input::Final(run) => self.next.of(run).is_final = true,
-            Input::Command(run) => self.next.of(run).is_command = true,
-            Input::Guest(run) => s.table.own.add_guest(run),
+            // These only describe runs, a lease or a stream.
             Input::Silent(stream, at) => s.table.claimants.expire_at(stream, at),
             Input::ReportsFailure(lease) => {
                 s.table.lease_mut(lease).into_iter().for_each(|it| it.reports_failure = true)
@@ -598,10 +574,13 @@ impl Leases {
         effects.append(&mut self.schedule.effects);
     }
 
-    fn on_ready(&mut self, mut task: Task) {
-        let (s, run) = (&mut self.schedule, task.run);
-        let NextRun { wish, audience, session, is_final, is_command, .. } =
-            std::mem::take(self.next.of(run));
+    fn on_ready(&mut self, ready: Ready) {
+        let Ready { run, wish, audience, session, is_final, is_command, .. } = ready;
+        let s = &mut self.schedule;
+        let mut task = Task::new(s.now, run, ready.name, ready.thunk, ready.level);
+        if ready.is_guest {
+            s.table.own.add_guest(run);
+        }
         task.class.isolation = match (task.class.isolation, self.isolation) {
             // A command is watched, which needs more than mapped paths.
             (Isolation::Bare, Isolation::Mapped) if is_command => Isolation::Container,

@@ -43,7 +43,7 @@ pub struct OutputCopy {
 #[derive(Default)]
 pub(super) struct OutputCustody {
     places: Places,
-    /// Connected members that accept terms.
+    /// Connected members that keep outputs.
     keepers: Arc<BTreeSet<PeerId>>,
     /// Moving averages of the size of outputs.
     output_bytes: BTreeMap<Kind, u64>,
@@ -84,7 +84,7 @@ impl OutputCustody {
 
     /// Returns the peer of a claimant that keeps outputs.
     fn keeper(&self, claimant: &Claimant) -> Option<PeerId> {
-        claimant.peer.filter(|peer| claimant.cohort.is_none() && self.keepers.contains(peer))
+        claimant.peer.filter(|peer| claimant.is_trusted() && self.keepers.contains(peer))
     }
 
     pub(super) fn input_places(&self, thunk: &Thunk, shared: &SharedInputs) -> InputPlaces {

@@ -15,8 +15,7 @@ use crate::sched::reputation::Trust;
 use crate::time::Span;
 use crate::wire::admission::Grant;
 use crate::wire::claim::{
-    FromRequester, FromWorker, LeaseFailure, LeaseId, Open, Progress, Receipt, Window, keeper_mark,
-    no_commands_mark, progress_mark,
+    FromRequester, FromWorker, LeaseFailure, LeaseId, Open, Progress, Receipt, Window,
 };
 
 /// Interval at which the workers claim again that a full requester has refused.
@@ -42,16 +41,12 @@ pub(super) fn on_opened(
     if let Some(grant) = grant {
         (claimant.cohort, claimant.name) = (grant.cohort(), grant.name);
     }
-    let is_trusted = claimant.cohort.is_none();
+    let is_trusted = claimant.is_trusted();
     // Nobody fetches from a volunteer, which would show it the names of other objects.
-    if is_trusted && open.holds.contains(&keeper_mark()) {
+    if is_trusted {
         s.custody.add_keeper(peer);
     }
-    if open.holds.contains(&progress_mark()) {
-        (claimant.is_current, claimant.resumes) = (true, is_trusted);
-        s.effects.push(Effect::Send(stream, FromRequester::Report { resumes: is_trusted }));
-    }
-    claimant.runs_commands = !open.holds.contains(&no_commands_mark());
+    s.effects.push(Effect::Send(stream, FromRequester::Report { resumes: is_trusted }));
     open.holds.into_iter().for_each(|name| claimant.holds.insert(name, true));
     s.record.record_claim(&claimant);
     claimant.wave_end =
@@ -103,7 +98,7 @@ pub(super) fn on_message(s: &mut Schedule, from: ClaimantId, message: FromWorker
         }
         FromWorker::HandBack(leases) => on_hand_back(s, from, &leases),
         FromWorker::Progress(Progress { reserve, starved, orphans }) => {
-            let resumer = claimant.peer.filter(|_| claimant.resumes);
+            let resumer = claimant.peer.filter(|_| claimant.is_trusted());
             claimant.reserve = reserve;
             starvation::on_starved(s, from, &starved);
             if let Some(peer) = resumer {

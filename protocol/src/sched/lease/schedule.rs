@@ -249,7 +249,7 @@ impl Schedule {
             let claimants = &mut self.table.claimants;
             let Some(it) = claimants.get(id).filter(|it| !it.is_own()) else { continue };
             if it.leases.is_empty() && it.window.slots.max(it.reserve) > 0 && !it.is_notified {
-                let message = match claimants.is_crowd() && it.is_current {
+                let message = match claimants.is_crowd() {
                     true => FromRequester::Crowded(claimants.workers()),
                     false => FromRequester::Dry,
                 };

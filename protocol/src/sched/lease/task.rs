@@ -89,7 +89,7 @@ pub(super) struct Task {
     pub(super) trial_time: Span,
     /// True if its session does not repeat it after a failure.
     pub(super) is_final: bool,
-    /// See [`Input::Command`](super::Input::Command).
+    /// See [`Ready::is_command`](super::Ready::is_command).
     pub(super) is_command: bool,
     pub(super) unconfirmed: Option<Unconfirmed>,
     /// True while volunteers may get it.
@@ -217,7 +217,8 @@ impl Task {
 
     /// Returns true if the machine of a claimant is able to run it.
     pub(super) fn fits(&self, claimant: &Claimant) -> bool {
-        self.class.fits(&claimant.capabilities) && (claimant.runs_commands || !self.is_command)
+        self.class.fits(&claimant.capabilities)
+            && (claimant.capabilities.runs_commands || !self.is_command)
     }
 
     /// Returns true if the receipt is for this thunk, with all required outputs and no undeclared ones.

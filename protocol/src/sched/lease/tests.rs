@@ -100,6 +100,8 @@ struct Bench {
     leases: Leases,
     now: Time,
     next_run: u64,
+    /// That of the next run.
+    audience: Option<Arc<Audience>>,
     effects: Vec<Effect>,
 }
 
@@ -110,7 +112,8 @@ impl Bench {
 
     fn speculating(name: SpeculationName) -> Self {
         let policy = LeasePolicy { speculation: name.make(), ..LeasePolicy::default() };
-        Self { leases: Leases::new(policy, MACHINE), now: Time::ZERO, next_run: 0, effects: vec![] }
+        let leases = Leases::new(policy, MACHINE);
+        Self { leases, now: Time::ZERO, next_run: 0, audience: None, effects: vec![] }
     }
 
     fn send(&mut self, input: Input) -> &mut Self {
@@ -123,17 +126,21 @@ impl Bench {
     }
 
     fn ready_with(&mut self, label: &str, tree: &str) -> RunId {
-        let run = RunId(self.next_run);
+        self.ready_as(thunk(label, tree), |_| ())
+    }
+
+    fn ready_as(&mut self, thunk: Thunk, describe: impl FnOnce(&mut Ready)) -> RunId {
+        let (run, level) = (RunId(self.next_run), Level { thunks: 1, run_time: Span::from_us(1) });
         self.next_run += 1;
-        let thunk = thunk(label, tree);
-        let (name, _) = thunk.encode().unwrap();
-        self.send(Input::Ready {
-            run,
-            name,
-            thunk: Arc::new(thunk),
-            level: Level { thunks: 1, run_time: Span::from_us(1) },
-        });
+        let mut ready = Ready::new(run, thunk.encode().unwrap().0, Arc::new(thunk), level);
+        ready.audience = self.audience.take();
+        describe(&mut ready);
+        self.send(ready.into());
         run
+    }
+
+    fn ready_command(&mut self, label: &str) -> RunId {
+        self.ready_as(thunk(label, "tree"), |it| it.is_command = true)
     }
 
     /// Opens a claim of the peer and stream `number`.
@@ -681,7 +688,7 @@ fn shared_inputs_break_ties() {
 fn a_failure_is_reported_at_once_only_without_other_members() {
     for (others, answers) in [(false, 1), (true, 0)] {
         let mut bench = Bench::new();
-        bench.send(Input::Others(others)).send(Input::OwnSlots(1)).ready("a");
+        bench.send(Input::Members(others.into())).send(Input::OwnSlots(1)).ready("a");
         let (lease, name) = bench.one();
         let failure = Failure::of_machine("no namespaces");
         bench.send(Input::OwnEnded(lease, Err(failure)));
@@ -748,7 +755,7 @@ fn thunks_go_only_to_claimants_with_their_isolation_and_a_free_device() {
             let thunk = Arc::new(Thunk::try_from(spec).unwrap());
             let (name, level) =
                 (thunk.encode().unwrap().0, Level { thunks: 1, run_time: Span::ZERO });
-            bench.send(Input::Ready { run: RunId(run), name, thunk, level });
+            bench.send(Ready::new(RunId(run), name, thunk, level).into());
         }
         let open =
             Open { capabilities, window: Window { slots: 4, prefetch: 1 }, holds: BTreeSet::new() };

@@ -63,7 +63,7 @@ impl TrackRecord {
     /// Records the speed that a machine has measured for itself. That of a volunteer may be a lie to attract work, so it
     /// counts only up to the speed of this machine.
     pub(super) fn record_claim(&mut self, claimant: &Claimant) {
-        let speed = Speed::claimed(claimant.capabilities.speed_permille);
+        let speed = claimant.capabilities.speed_permille.map(|it| Speed::claimed(it.get()));
         let own = self.history.speed(None);
         let speed = speed.map(|it| if claimant.cohort.is_some() { it.min(own) } else { it });
         self.history.record_claim(claimant.peer, speed);

@@ -157,14 +157,6 @@ impl Member {
         Self { has_exclusive_cores: true, ..self }
     }
 
-    /// Keeps the own watched commands off the slots of a new member, whose jobs cannot watch system calls.
-    pub fn without_commands(mut self) -> Self {
-        if let Some(own) = self.requester.as_mut().and_then(|it| it.leases.own_mut()) {
-            own.runs_commands = false;
-        }
-        self
-    }
-
     /// Prepares a new member for a simulator. Its random delays then do not depend on the number of
     /// heartbeats and offers that it receives.
     pub fn simulated(mut self, simulation: Simulation) -> Self {

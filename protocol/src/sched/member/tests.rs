@@ -96,19 +96,20 @@ impl Bench {
     }
 
     fn ready(&mut self, cpus: u16) {
+        self.ready_as(cpus, false);
+    }
+
+    fn ready_as(&mut self, cpus: u16, is_guest: bool) {
         self.next += 1;
         let (name, thunk) = thunk(self.next, cpus);
         let (run, level) = (RunId(self.next), Level { thunks: 1, run_time: Span::from_us(1) });
-        self.handle(Input::Lease(lease::Input::Ready { run, name, thunk, level }));
+        let ready = lease::Ready { is_guest, ..lease::Ready::new(run, name, thunk, level) };
+        self.handle(Input::Lease(ready.into()));
     }
 
     /// Adds a thunk of a job that this member leads for another one.
     fn ready_for_guest(&mut self) {
-        let mut effects = Vec::new();
-        let guest = lease::Input::Guest(RunId(self.next + 1));
-        self.member.handle(self.now, Input::Lease(guest), &mut effects);
-        assert_eq!(effects, []);
-        self.ready(1);
+        self.ready_as(1, true);
     }
 
     /// Claims thunks of another member until they keep this many cores busy.

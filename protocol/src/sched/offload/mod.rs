@@ -92,15 +92,6 @@ pub enum Need {
     },
 }
 
-/// Slots of the workers.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Slots {
-    /// Number of all.
-    pub total: usize,
-    /// Number of those of the smallest worker; zero if that is not known.
-    pub fewest: usize,
-}
-
 /// Way in which a command has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ending {
@@ -125,7 +116,7 @@ pub enum Input {
     /// There is new work.
     Submit(WorkId, Need),
     /// Workers have these slots.
-    Slots(Slots),
+    Slots(usize),
     /// A worker has received offered work.
     Sent(WorkId),
     /// A worker has started it.
@@ -193,7 +184,7 @@ pub struct Offloader {
     /// Commands that run here, with their starts.
     here: BTreeMap<WorkId, Time>,
     offered: BTreeMap<WorkId, Offered>,
-    slots: Slots,
+    slots: usize,
     /// Numbers of the commands that other members ran, and of those that had to run here after all.
     accepted: u64,
     refused: u64,
@@ -217,7 +208,7 @@ impl Offloader {
             waiting: VecDeque::new(),
             here: BTreeMap::new(),
             offered: BTreeMap::new(),
-            slots: Slots::default(),
+            slots: 0,
             accepted: 0,
             refused: 0,
             is_mixed: false,
@@ -247,7 +238,7 @@ impl Offloader {
         match input {
             Input::Submit(id, need) => self.on_submit(id, need, effects),
             Input::Slots(slots) => {
-                self.paused_until = self.paused_until.filter(|_| slots.total <= self.slots.total);
+                self.paused_until = self.paused_until.filter(|_| slots <= self.slots);
                 self.slots = slots;
             }
             Input::Sent(id) => self.posted.on_sent(self.now, id),
@@ -346,8 +337,7 @@ impl Offloader {
 
     /// Returns the time at which an [`Input::Tick`] may make room.
     pub fn next_deadline(&self) -> Option<Time> {
-        let is_probing =
-            self.slots.total > 0 && self.policy.reach == Reach::Rest && !self.are_long();
+        let is_probing = self.slots > 0 && self.policy.reach == Reach::Rest && !self.are_long();
         let probed = self.here.values().max().filter(|_| is_probing).map(|start| *start + PROBE);
         probed.into_iter().chain(self.paused_until).min()
     }
@@ -378,7 +368,7 @@ impl Offloader {
     pub fn width(&self) -> usize {
         match self.policy.reach {
             _ if !self.may_offer() => self.policy.jobs,
-            Reach::All if self.slots.total > 0 => self.remote_width(),
+            Reach::All if self.slots > 0 => self.remote_width(),
             _ => self.policy.jobs + self.remote_width(),
         }
     }
@@ -471,7 +461,7 @@ impl Offloader {
     }
 
     fn may_offer(&self) -> bool {
-        let has_workers = self.slots.total > 0 || self.policy.reach == Reach::All;
+        let has_workers = self.slots > 0 || self.policy.reach == Reach::All;
         has_workers && self.are_accepted() && self.paused_until.is_none()
     }
 
@@ -493,7 +483,7 @@ impl Offloader {
     /// Returns the number of commands that workers can run. Some have not said how many slots they have.
     fn remote_width(&self) -> usize {
         let running = self.offered.values().filter(|it| it.is_running).count();
-        let slots = self.slots.total;
+        let slots = self.slots;
         OFFERED_MAX.min(if running > slots { 2 * running } else { slots })
     }
 

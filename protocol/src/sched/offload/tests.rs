@@ -110,7 +110,7 @@ impl World {
 }
 
 fn workers(total: usize) -> Input {
-    Input::Slots(Slots { total, fewest: total.min(4) })
+    Input::Slots(total)
 }
 
 fn effects_of(machine: &mut Offloader, now_ms: u64, input: Input) -> Vec<Effect> {

@@ -1,6 +1,6 @@
 //! Tickets that an admin shares with the other admins, its *deputies*, which then admit jobs while it is away.
 //!
-//! These messages travel on the stream for [copies](crate::wire::copies), as its version 3. Release 0.3.0 closes that.
+//! These messages travel on the stream for [copies](crate::wire::copies).
 
 use serde::{Deserialize, Serialize};
 

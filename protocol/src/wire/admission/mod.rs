@@ -203,7 +203,7 @@ pub enum FromDialer {
         /// Time after which an ephemeral member will have left for good; `None` for others.
         lifetime: Option<Span>,
     },
-    /// Request of a member whose certificate was last renewed by a revoked admin. Release 0.1.0 closes the connection.
+    /// Request of a member whose certificate was last renewed by a revoked admin.
     Renewal(Box<RenewalRequest>),
 }
 

@@ -3,6 +3,7 @@
 //! A maintainer keeps its lease machine from one build to the next. A build consists of independent compiles that take
 //! about a second each. Messages and transfers take no time.
 
+use mesh_protocol::sched::lease::Ready;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -147,8 +148,8 @@ impl Build<'_> {
         let directories = Some(vec!["/".into()]);
         let audience = Audience { has_volunteers: true, directories, ..Audience::default() };
         self.unfinished.insert(run);
-        self.send(Input::Audience(run, Arc::new(audience)));
-        self.send(Input::Ready { run, name, thunk, level: Level { thunks: 1, run_time: COMPILE } });
+        let ready = Ready::new(run, name, thunk, Level { thunks: 1, run_time: COMPILE });
+        self.send(Ready { audience: Some(Arc::new(audience)), ..ready }.into());
     }
 
     fn claim(&mut self, stream: StreamId, volunteer: &Volunteer) {

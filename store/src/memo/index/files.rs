@@ -35,7 +35,7 @@ impl IndexFiles {
             return Ok(None);
         }
         // It only takes space.
-        let _ = remove_released_index(layout);
+        let _ = super::migrate::remove_index(layout);
         Ok(Some(Self {
             _lock: lock,
             database: layout.path("index/buckets"),
@@ -121,18 +121,4 @@ fn for_each_file(
         }
     }
     take(directory)
-}
-
-/// Removes the index of releases up to 0.3.0, unless one of them has it open. They rebuild it if they run again.
-fn remove_released_index(layout: &Layout) -> Result<(), StoreError> {
-    let path = layout.path("index/sled");
-    if !path.exists() {
-        return Ok(());
-    }
-    let lock = sys::open_lock_file(&layout.path("index.lock"))?;
-    if lock::try_keep_lock(&lock) {
-        sys::remove(&layout.path("index/clean"))?;
-        sys::remove(&path)?;
-    }
-    Ok(())
 }

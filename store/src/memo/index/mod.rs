@@ -8,6 +8,7 @@
 
 mod bucket;
 mod files;
+mod migrate;
 mod sled;
 
 use std::collections::BTreeMap;

@@ -37,9 +37,9 @@ pub(crate) enum Kind {
     Pin,
     /// The object is no longer pinned.
     Unpin,
-    /// An entry of another [table](crate::memo::tables). Releases up to 0.3.0 skip it.
+    /// An entry of another [table](crate::memo::tables).
     Entry,
-    /// The entry of any table is gone. They skip it too.
+    /// The entry of any table is gone.
     Erase,
 }
 

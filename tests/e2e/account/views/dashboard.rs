@@ -17,7 +17,7 @@ const MARKUP: &str = "<img src=x onerror=alert(1)>";
 /// A running `mesh dashboard`.
 pub(super) struct Dashboard {
     child: Child,
-    address: String,
+    pub(super) address: String,
 }
 
 impl Dashboard {
@@ -212,7 +212,8 @@ fn only_the_printed_address_on_this_machine_gives_access_and_only_for_reading() 
         let answer = dashboard.ask(request);
         assert_eq!(answer.split(' ').nth(1), Some(&*status.to_string()), "{request}: {answer}");
     }
-    assert_eq!(dashboard.get("pool")["problem"], "no node runs on this machine");
+    let problem = dashboard.get("pool")["problem"].take();
+    assert_eq!(problem, "no node runs on this machine; `mesh join --detach` starts one");
     let refused = home.run(["dashboard", "--listen", "0.0.0.0:9475"]);
     assert!(refused.code == Some(64) && refused.stderr.contains("loopback"), "{refused:?}");
 }

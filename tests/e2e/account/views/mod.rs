@@ -4,6 +4,7 @@ mod agreement;
 mod browser;
 mod dashboard;
 mod top;
+mod work;
 
 use std::fs;
 use std::process::{Child, Stdio};

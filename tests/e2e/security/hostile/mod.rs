@@ -195,8 +195,7 @@ fn a_node_withstands_garbage_of_a_member() {
 /// Returns a valid first message, with its length, for each service that expects one.
 fn good_beginnings() -> [(&'static str, Vec<u8>, [u8; 8]); 2] {
     let platform = Platform::host().unwrap();
-    let capabilities =
-        Capabilities { speed_permille: u32::MAX, ..Capabilities::new(platform, 1024, u64::MAX) };
+    let capabilities = Capabilities::new(platform, 1024, u64::MAX).with_speed(u32::MAX);
     let window = Window { slots: 1024, prefetch: 0 };
     let open = FromWorker::Open(Open { capabilities, window, holds: BTreeSet::new() });
     let unheard_of = |number: u32| WantedRange::whole(ValueName::of(&number.to_le_bytes()));

@@ -305,8 +305,7 @@ impl Saboteur {
 
 fn open(window: Window) -> FromWorker {
     let platform = Platform::host().unwrap();
-    let capabilities =
-        Capabilities { speed_permille: 10_000, ..Capabilities::new(platform, 64, 1 << 20) };
+    let capabilities = Capabilities::new(platform, 64, 1 << 20).with_speed(10_000);
     FromWorker::Open(Open { capabilities, window, holds: BTreeSet::new() })
 }
 

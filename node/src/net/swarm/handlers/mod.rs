@@ -35,10 +35,7 @@ impl SwarmLoop {
                 );
             }
             Command::Publish(Topic::PublicOffers, offer) => self.offer_to_volunteers(offer),
-            Command::Publish(topic, message) => {
-                let has_new_neighbour = self.rosters.exchange().has_new_neighbour();
-                self.gossip.publish(&mut self.net, topic, message, has_new_neighbour);
-            }
+            Command::Publish(topic, message) => self.gossip.publish(&mut self.net, topic, message),
             Command::Revoked(revocation) => self.on_own_revocation(*revocation),
             Command::Convicted => self.on_convictions(),
             Command::Part(farewell, reply) => self.rosters.part(&mut self.net, *farewell, reply),

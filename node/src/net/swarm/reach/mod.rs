@@ -44,7 +44,6 @@ const STARTING: Span = Span::from_s(2);
 
 /// The ways in which this node and the members reach each other.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ReachReport {
     /// True if some members cannot dial this node; `None` if no other machine has tried.
     pub is_hidden: Option<bool>,

@@ -19,7 +19,7 @@ fn indexes_match_a_search_of_all_claimants() {
             (0, Some(&mut Claimant { id, .. })) => claimants.remove(id),
             (1..3, Some(it)) => it.last_sent = now,
             (3, Some(it)) => it.last_received = now,
-            (4, Some(it)) => it.standing.speed = Speed::claimed(random.below(900) as u32).unwrap(),
+            (4, Some(it)) => it.standing.speed = Speed::claimed(random.below(900) as u32),
             (5, Some(it)) => {
                 it.standing.health = [Health::Good, Health::Resting(now)][step as usize % 2]
             }

@@ -1,19 +1,13 @@
 //! Machines that cannot run watched commands.
 
 use super::*;
-use crate::wire::claim::no_commands_mark;
-
-impl Bench {
-    fn ready_command(&mut self, label: &str) -> RunId {
-        self.send(Input::Command(RunId(self.next_run))).ready(label)
-    }
-}
 
 #[test]
 fn a_worker_that_cannot_watch_gets_only_thunks() {
     let mut bench = Bench::new();
-    let (window, holds) = (Window { slots: 4, prefetch: 0 }, [no_commands_mark()].into());
-    bench.send(Input::Opened(StreamId(1), peer(1), Open { capabilities: MACHINE, window, holds }));
+    let capabilities = Capabilities { runs_commands: false, ..MACHINE };
+    let open = Open { capabilities, window: Window { slots: 4, prefetch: 0 }, holds: [].into() };
+    bench.send(Input::Opened(StreamId(1), peer(1), open));
     bench.ready_command("command");
     assert_eq!(bench.claimants(), []);
     assert_eq!(bench.leases.steps(bench.now, 1)[0].stage, Stage::Waits(WaitReason::Unfit));
@@ -25,7 +19,7 @@ fn a_worker_that_cannot_watch_gets_only_thunks() {
 #[test]
 fn a_requester_that_cannot_watch_runs_only_thunks() {
     let mut bench = Bench::new();
-    bench.leases.own_mut().unwrap().runs_commands = false;
+    bench.leases.own_mut().unwrap().capabilities.runs_commands = false;
     bench.send(Input::Members(1)).send(Input::OwnSlots(2)).ready_command("command");
     assert_eq!(bench.claimants(), []);
     bench.ready("thunk");

@@ -5,7 +5,7 @@ use crate::random::Random;
 
 impl Bench {
     fn ready_final(&mut self, label: &str) -> RunId {
-        self.send(Input::Final(RunId(self.next_run))).ready(label)
+        self.ready_as(thunk(label, "tree"), |it| it.is_final = true)
     }
 }
 
@@ -69,7 +69,7 @@ fn a_failure_counts_without_a_second_machine() {
 fn this_machine_confirms_the_short_failures_of_commands_on_its_only_worker() {
     /// Fails a command on the worker after some seconds. Returns the lease with which this machine repeats it.
     fn fail(bench: &mut Bench, label: &str, seconds: u64) -> Option<LeaseId> {
-        bench.send(Input::Command(RunId(bench.next_run))).ready(label);
+        bench.ready_command(label);
         let (lease, _) = bench.one();
         bench.receive(1, FromWorker::Started(lease)).pass_beside(Span::from_s(seconds), &[1]);
         bench.receipt(1, lease, Err(FailureClass::Program)).pass(Span::from_ms(1));

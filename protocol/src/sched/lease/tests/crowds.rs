@@ -25,13 +25,13 @@ fn offered(bench: &Bench) -> Vec<ResourceClass> {
 }
 
 #[test]
-fn only_workers_that_know_the_message_learn_of_a_crowd() {
+fn workers_learn_of_a_crowd() {
     let mut bench = Bench::new();
     busy(&mut bench, CROWD - 1);
-    let (few, old, current) = (CROWD, CROWD + 1, CROWD + 2);
-    bench.open_reporting(few, few, 1).open(old, 1, 0).open_reporting(current, current, 1);
-    let crowded = FromRequester::Crowded(limits::CROWD + 2);
-    for (to, message) in [(few, FromRequester::Dry), (old, FromRequester::Dry), (current, crowded)]
+    let (few, many) = (CROWD, CROWD + 2);
+    bench.open(few, 1, 0).open(CROWD + 1, 1, 0).open(many, 1, 0);
+    for (to, message) in
+        [(few, FromRequester::Dry), (many, FromRequester::Crowded(limits::CROWD + 2))]
     {
         assert!(bench.effects.contains(&Effect::Send(StreamId(to), message)), "{to}");
     }
@@ -95,7 +95,7 @@ fn a_round_asks_few_idle_volunteers_also_while_a_task_waits_that_they_cannot_see
         bench.send(Input::OpenedBy(StreamId(number), Box::new(grant(number)), open));
     }
     bench.pass(Span::from_s(1)).ready("private");
-    bench.send(Input::Audience(RunId(2), public()));
+    bench.audience = Some(public());
     turns.store(0, Ordering::Relaxed);
     bench.ready("public");
     assert_eq!(turns.load(Ordering::Relaxed), RIVALS);

@@ -1,12 +1,12 @@
 //! Workers that report their progress: runs that starve, and runs that outlive their streams.
 
 use super::*;
-use crate::wire::claim::{Progress, ThunkHint, progress_mark};
+use crate::wire::claim::{Progress, ThunkHint};
 
 impl Bench {
     /// Opens a claim on `stream` of a worker that reports its progress.
     pub(super) fn open_reporting(&mut self, stream: u64, worker: u64, slots: u32) -> &mut Self {
-        let (window, holds) = (Window { slots, prefetch: 0 }, BTreeSet::from([progress_mark()]));
+        let (window, holds) = (Window { slots, prefetch: 0 }, BTreeSet::new());
         let open = Open { capabilities: MACHINE, window, holds };
         self.send(Input::Opened(StreamId(stream), peer(worker), open))
     }

@@ -16,7 +16,7 @@ impl Bench {
         let thunk = Arc::new(Thunk::try_from(spec).unwrap());
         let (name, _) = thunk.encode().unwrap();
         let level = Level { thunks: 1, run_time: Span::from_us(1) };
-        self.send(Input::Session(run, session)).send(Input::Ready { run, name, thunk, level });
+        self.send(Ready { session: Some(session), ..Ready::new(run, name, thunk, level) }.into());
         name
     }
 }

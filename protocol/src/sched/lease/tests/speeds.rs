@@ -4,7 +4,7 @@ use super::*;
 use crate::sched::estimate::Kind;
 use crate::sched::history::Step;
 use crate::sched::lease::tuning::REVIEW_INTERVAL;
-use crate::wire::claim::{Progress, progress_mark};
+use crate::wire::claim::Progress;
 
 /// Returns a machine that remembers these steps with their seconds here, and workers with these speeds in percent.
 pub(super) fn remembering(steps: &[(&str, u64)], speeds: &[u64]) -> Bench {
@@ -132,7 +132,7 @@ fn many_slow_workers_leave_thunks_to_a_fast_one_even_behind_a_relay() {
 impl Bench {
     pub(super) fn open_claiming(&mut self, number: u64, slots: u32, permille: u32) -> &mut Self {
         let (capabilities, window) = (MACHINE.with_speed(permille), Window { slots, prefetch: 0 });
-        let open = Open { capabilities, window, holds: BTreeSet::from([progress_mark()]) };
+        let open = Open { capabilities, window, holds: BTreeSet::new() };
         self.send(Input::Opened(StreamId(number), peer(number), open))
     }
 }

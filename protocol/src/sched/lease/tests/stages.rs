@@ -47,7 +47,7 @@ fn a_thunk_waits_for_the_first_condition_that_no_member_meets() {
     assert_eq!(foreign, [Stage::Waits(WaitReason::Unfit)]);
     let denying = reason(&|bench| {
         let audience = Audience { denied: vec![peer(1).to_string()], ..Audience::default() };
-        bench.open(1, 4, 0).send(Input::Audience(RunId(0), Arc::new(audience)));
+        bench.open(1, 4, 0).audience = Some(Arc::new(audience));
     });
     assert_eq!(denying, [Stage::Waits(WaitReason::Excluded)]);
 }

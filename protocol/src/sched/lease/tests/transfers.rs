@@ -4,7 +4,7 @@ use super::*;
 use crate::name::Digest;
 use crate::random::Random;
 use crate::sched::custody::OutputPolicy;
-use crate::wire::claim::{Terms, keeper_mark};
+use crate::wire::claim::Terms;
 
 const ROUND_TRIP: Span = Span::from_ms(50);
 
@@ -13,12 +13,6 @@ fn value(number: u64, length: u64) -> ValueName {
 }
 
 impl Bench {
-    fn open_keeper(&mut self, number: u64, slots: u32) -> &mut Self {
-        let (window, holds) = (Window { slots, prefetch: 0 }, [keeper_mark()].into());
-        let open = Open { capabilities: MACHINE, window, holds };
-        self.send(Input::Opened(StreamId(number), peer(number), open))
-    }
-
     fn ready_reading(&mut self, inputs: &[ValueName], wish: Wish) -> RunId {
         let run = RunId(self.next_run);
         self.next_run += 1;
@@ -27,7 +21,7 @@ impl Bench {
         spec.inputs.extend(files);
         let thunk = Arc::new(Thunk::try_from(spec).unwrap());
         let (name, level) = (thunk.encode().unwrap().0, Level { thunks: 1, run_time: Span::ZERO });
-        self.send(Input::Wish(run, wish)).send(Input::Ready { run, name, thunk, level });
+        self.send(Ready { wish, ..Ready::new(run, name, thunk, level) }.into());
         run
     }
 
@@ -69,10 +63,10 @@ fn wish(outputs: OutputPolicy) -> Wish {
 /// Returns a machine with two workers, the second of which keeps a large output.
 fn with_kept(outputs: OutputPolicy) -> (Bench, ValueName) {
     let (mut bench, made) = (Bench::new(), value(0, 1 << 20));
-    bench.open_keeper(2, 1).ready_reading(&[], wish(outputs));
+    bench.open(2, 1, 0).ready_reading(&[], wish(outputs));
     let granted = bench.one();
     bench.keep(2, granted, made, Span::from_ms(10));
-    bench.open_keeper(1, 4);
+    bench.open(1, 4, 0);
     (bench, made)
 }
 
@@ -127,9 +121,9 @@ fn a_worker_cannot_keep_outputs_that_a_build_wants() {
 fn a_thunk_waits_briefly_for_the_worker_that_has_its_result() {
     let mut bench = Bench::new();
     let known = Wish { outputs: OutputPolicy::Keep, known_at: Some(peer(2)) };
-    bench.send(Input::OwnSlots(1)).open_keeper(1, 1).ready_reading(&[], known);
+    bench.send(Input::OwnSlots(1)).open(1, 1, 0).ready_reading(&[], known);
     assert_eq!(bench.claimants(), []);
-    assert_eq!(bench.open_keeper(2, 1).claimants(), [stream(2)]);
+    assert_eq!(bench.open(2, 1, 0).claimants(), [stream(2)]);
     bench.ready_reading(&[], known);
     bench.pass(limits::HOLDER_WAIT + RESTART_GAIN);
     assert_eq!(bench.claimants(), [ClaimantId::Own]);
