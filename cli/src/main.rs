@@ -143,15 +143,15 @@ fn dispatch(command: Command) -> Result<u8, CliError> {
         Command::ServeCalls(args) => return commands::build::serve_calls(&args),
         Command::InstallLinks(args) => commands::install_links::run(&args),
         Command::Run(mut args) => {
-            args.no_memo |= config::must_rerun();
+            args.no_cache |= config::must_rerun();
             return commands::run::run(&args);
         }
         Command::Xargs(mut args) => {
-            args.no_memo |= config::must_rerun();
+            args.no_cache |= config::must_rerun();
             return with_store(|store| commands::xargs::run(store, &args, &mut Stage::Whole));
         }
         Command::Test(mut args) => {
-            args.no_memo |= config::must_rerun();
+            args.no_cache |= config::must_rerun();
             return with_store(|store| commands::test::run(store, &args, &mut Stage::Whole));
         }
         Command::Bazel(args) => {

@@ -212,13 +212,6 @@ impl RecordStore {
         valid.map(|((_, publisher), location)| Ok((*publisher, self.body(*location)?))).collect()
     }
 
-    /// Removes all records of a publisher, until the next start.
-    pub fn forget_publisher(&mut self, publisher: Publisher) {
-        let its = self.records.keys().filter(|(_, of)| *of == publisher);
-        let keys: Vec<Key> = its.map(|(key, _)| *key).collect();
-        keys.into_iter().for_each(|key| self.remove(key, publisher));
-    }
-
     /// Returns the number of records, and the total size of their bodies, in bytes.
     pub fn size(&self) -> (usize, u64) {
         (self.total.records, self.total.bytes)
@@ -441,8 +434,6 @@ mod tests {
         );
         assert_eq!([put(6, 5, 0), put(7, 5, 0), put(8, 5, 0)], [PutResult::Stored; 3]);
         assert_eq!(put(9, 6, 0), PutResult::Full, "number of all");
-        store.forget_publisher(id(5));
-        assert_eq!(store.put(0, id(9), id(6), 100, b"").unwrap(), PutResult::Stored);
     }
 
     #[test]

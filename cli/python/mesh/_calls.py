@@ -28,7 +28,6 @@ def map(
     timeout: Optional[float] = None,
     variables: Mapping[str, str] = types.MappingProxyType({}),
     cache: Memo = True,
-    memo: Optional[Memo] = None,
     local: bool = False,
 ) -> Iterator[Result]:
     """Calls a function for each item, in parallel, and returns the results in the order of the items.
@@ -42,13 +41,12 @@ def map(
     - `timeout`: limit of each process, in seconds
     - `variables`: environment variables for the function, besides those of this process that its Python code reads
     - `cache`: `True` reuses results of calls that use neither randomness nor the clock, `"always"` all, `False` none
-    - `memo`: another name of `cache`
     - `local`: run the calls on this machine, and send nothing to others
 
     If a call raises an exception, so does the iterator when it arrives at this item. The cause of the exception has
     its traceback. Raises `mesh.Error` if mesh cannot run the function.
     """
-    options = Options.of(programs, packages, memory, timeout, variables, cache, local, memo)
+    options = Options.of(programs, packages, memory, timeout, variables, cache, local)
     return _results(_start(function, options, [(arguments, {}) for arguments in zip(*iterables)], Batch()))
 
 
@@ -93,10 +91,9 @@ class Executor(concurrent.futures.Executor):
         timeout: Optional[float] = None,
         variables: Mapping[str, str] = types.MappingProxyType({}),
         cache: Memo = False,
-        memo: Optional[Memo] = None,
         local: bool = False,
     ) -> None:
-        self._options = Options.of(programs, packages, memory, timeout, variables, cache, local, memo)
+        self._options = Options.of(programs, packages, memory, timeout, variables, cache, local)
         self._batch = Batch(is_awaited=True)
         self._lock = threading.Lock()
         self._open: Set["concurrent.futures.Future[Any]"] = set()

@@ -11,8 +11,8 @@ from . import _program
 Path = Union[str, "os.PathLike[str]"]
 
 
-def _flags(memo: Union[bool, str], local: bool) -> List[str]:
-    return ["--no-memo"] * (not memo) + ["--local"] * bool(local)
+def _flags(cache: Union[bool, str], local: bool) -> List[str]:
+    return ["--no-cache"] * (not cache) + ["--local"] * bool(local)
 
 
 def run(
@@ -21,7 +21,6 @@ def run(
     inputs: Iterable[Path] = (),
     outputs: Iterable[Path] = (),
     cache: Union[bool, str] = True,
-    memo: Union[bool, str, None] = None,
     local: bool = False,
     **options: Any,
 ) -> "subprocess.CompletedProcess[Any]":
@@ -30,13 +29,12 @@ def run(
     Without inputs and outputs, the command runs on this machine. With them, any member can run it, unless `local` is
     true. With `cache=False`, it runs even if its result is known; `cache="always"` is `--repeatable`.
     """
-    memo = cache if memo is None else memo
-    arguments: List[Path] = [*_flags(memo, local)]
+    arguments: List[Path] = [*_flags(cache, local)]
     for path in inputs:
         arguments += ["--input", path]
     for path in outputs:
         arguments += ["--output", path]
-    arguments += ["--repeatable"] * (memo == "always")
+    arguments += ["--repeatable"] * (cache == "always")
     return subprocess.run([_program.program(), "run", "--quiet", *arguments, "--", *command], **options)
 
 
@@ -46,7 +44,6 @@ def xargs(
     *,
     jobs: Optional[int] = None,
     cache: Union[bool, str] = True,
-    memo: Union[bool, str, None] = None,
     local: bool = False,
     progress: bool = False,
     **options: Any,
@@ -55,9 +52,8 @@ def xargs(
     `subprocess.run`. The exit status is the number of commands that failed, and 101 if there were more than 100.
     `cache` and `local` are as in `mesh.run`. With `progress`, standard error shows a bar."""
     words = [command] if isinstance(command, str) else list(command)
-    memo = cache if memo is None else memo
-    arguments = _flags(memo, local) + (["--jobs", str(jobs)] if jobs else [])
-    arguments += ["--repeatable"] * (memo == "always") + ["--bar"] * progress
+    arguments = _flags(cache, local) + (["--jobs", str(jobs)] if jobs else [])
+    arguments += ["--repeatable"] * (cache == "always") + ["--bar"] * progress
     separated = b"".join(os.fsencode(item) + b"\0" for item in items)
     if options.get("text") or options.get("encoding") or options.get("universal_newlines"):
         separated = separated.decode()  # type: ignore[assignment]

@@ -50,13 +50,11 @@ class Options(NamedTuple):
         variables: Mapping[str, str] = types.MappingProxyType({}),
         cache: Memo = True,
         local: bool = False,
-        memo: Optional[Memo] = None,
     ) -> "Options":
         """Returns the options of a call of `mesh.map`."""
-        name, memo = ("cache", cache) if memo is None else ("memo", memo)
-        if memo not in (True, False, "always"):
-            raise ValueError(f'{name} must be True, False or "always", not {memo!r}')
-        return cls(tuple(programs), tuple(packages), memory, timeout, tuple(sorted(variables.items())), memo, local)
+        if cache not in (True, False, "always"):
+            raise ValueError(f'cache must be True, False or "always", not {cache!r}')
+        return cls(tuple(programs), tuple(packages), memory, timeout, tuple(sorted(variables.items())), cache, local)
 
 
 #: Paths on this machine, by the names of their content and the names of the files.

@@ -95,7 +95,7 @@ def label(options: argparse.Namespace, scratch: str) -> int:
     size = min(max(math.ceil(len(found) / BATCHES), BATCH_MIN), BATCH)
     batches = [[mesh.File(it.file) for it in found[start : start + size]] for start in range(0, len(found), size)]
     function = functools.partial(_recognition.recognise, model=model)
-    results: Any = mesh.map(function, batches, packages=_recognition.PACKAGES, memo="always")
+    results: Any = mesh.map(function, batches, packages=_recognition.PACKAGES, cache="always")
     table, status = csv.writer(sys.stdout, lineterminator="\n"), 0
     table.writerow(COLUMNS)
     for done, (picture, (objects, remark)) in enumerate(zip(found, itertools.chain.from_iterable(results)), 1):

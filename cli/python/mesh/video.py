@@ -155,7 +155,7 @@ def _attempt(options: argparse.Namespace, video: Video, decoded: Callable[[], li
     try:
         starts = cut(source, video, options.frames, place)
         line = encoder_line(options.encoder, options.quality, options.preset, video)
-        mesh.xargs(line, list(starts), memo="always", progress=not options.quiet, cwd=place, check=True)
+        mesh.xargs(line, list(starts), cache="always", progress=not options.quiet, cwd=place, check=True)
         pieces = [place / name for name in starts]
         if video.can_be_cut:
             seen = (it for piece in pieces for it in _film.frames_in(piece.with_suffix(".frames").read_text()))

@@ -108,8 +108,8 @@ def test_an_executor_remembers_only_if_asked():
         with mesh.Executor(**options) as executor:
             return [future.result() for future in [executor.submit(stamp, 2) for _ in range(3)]]
 
-    first = results(memo=True)
-    assert results(memo=True) == first
+    first = results(cache=True)
+    assert results(cache=True) == first
     assert len({*first, *results(), *results()}) == 9
 
 
@@ -128,7 +128,7 @@ def test_equal_thunks_share_only_repeatable_results():
     numbers = mesh.force(same, same, trial(), indirect(), indirect(), indirect())
     assert numbers[0] == numbers[1] and len(set(numbers)) == 5
     assert len(set(mesh.force(timed(3), timed(3)))) == 1
-    timed = mesh.thunk(memo=False)(stamp)
+    timed = mesh.thunk(cache=False)(stamp)
     assert len(set(mesh.force(timed(3), timed(3)))) == 2
 
 

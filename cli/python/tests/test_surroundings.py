@@ -113,7 +113,7 @@ def test_calls_run_without_a_home_unless_they_must_run_elsewhere(tmp_path):
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root has the container engine")
 def test_calls_end_without_a_namespace_for_processes():
-    words = [sys.executable, "-c", "import mesh; print(*mesh.map(abs, [-3, -4], memo=False))"]
+    words = [sys.executable, "-c", "import mesh; print(*mesh.map(abs, [-3, -4], cache=False))"]
     assert subprocess.check_output(words, env={**os.environ, "MESH_ENGINE": "container"}, timeout=600) == b"3 4\n"
 
 

@@ -64,11 +64,8 @@ pub(crate) struct RunArgs {
     #[arg(long, conflicts_with_all = PLANNED)]
     pub(crate) times: bool,
     /// Also cache the result if the command exits with an error, such as grep without a match
-    #[arg(long = "cache-failures", default_value_if("_remember_failures", "true", "true"), conflicts_with_all = PLANNED)]
-    pub(crate) remember_failures: bool,
-    /// The same as --cache-failures
-    #[arg(long = "remember-failures", hide_short_help = true, conflicts_with_all = PLANNED)]
-    _remember_failures: bool,
+    #[arg(long, conflicts_with_all = PLANNED)]
+    pub(crate) cache_failures: bool,
     /// The command uses the network: run it on this machine, and do not cache its result
     #[arg(long, conflicts_with = "remote_only", conflicts_with = "repeatable", conflicts_with_all = PLANNED)]
     pub(crate) network: bool,
@@ -81,11 +78,8 @@ pub(crate) struct RunArgs {
     #[arg(long)]
     pub(crate) env_only: bool,
     /// Run the command even if its result is cached, and replace that result
-    #[arg(long = "no-cache", default_value_if("_no_memo", "true", "true"))]
-    pub(crate) no_memo: bool,
-    /// The same as --no-cache
-    #[arg(long = "no-memo", hide_short_help = true)]
-    _no_memo: bool,
+    #[arg(long)]
+    pub(crate) no_cache: bool,
     /// Print one JSON object instead of the output of the command
     #[arg(long)]
     pub(crate) json: bool,

@@ -38,17 +38,11 @@ pub(crate) struct TestArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     pub(crate) timeout: Option<Span>,
     /// Run every test, even if its verdict is cached
-    #[arg(long = "no-cache", default_value_if("_no_memo", "true", "true"))]
-    pub(crate) no_memo: bool,
-    /// The same as --no-cache
-    #[arg(long = "no-memo", hide_short_help = true)]
-    _no_memo: bool,
+    #[arg(long)]
+    pub(crate) no_cache: bool,
     /// Do not run a test again that has failed with the same inputs, but repeat its output
-    #[arg(long = "cache-failures", default_value_if("_remember_failures", "true", "true"), conflicts_with_all = ["retries", "repeat"])]
-    pub(crate) remember_failures: bool,
-    /// The same as --cache-failures
-    #[arg(long = "remember-failures", hide_short_help = true, conflicts_with_all = ["retries", "repeat"])]
-    _remember_failures: bool,
+    #[arg(long, conflicts_with_all = ["retries", "repeat"])]
+    pub(crate) cache_failures: bool,
     #[command(flatten)]
     pub(crate) pool: PoolArgs,
     /// Argument for `cargo test`, which builds the tests of a package, if mesh has an option of that name

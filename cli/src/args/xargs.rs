@@ -103,11 +103,8 @@ pub(crate) struct XargsArgs {
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Run every command, even if its result is cached
-    #[arg(long = "no-cache", default_value_if("_no_memo", "true", "true"))]
-    pub(crate) no_memo: bool,
-    /// The same as --no-cache
-    #[arg(long = "no-memo", hide_short_help = true)]
-    _no_memo: bool,
+    #[arg(long)]
+    pub(crate) no_cache: bool,
     /// Declare that the results may be reused, whatever the commands do with randomness and the clock
     #[arg(long, conflicts_with = "network")]
     pub(crate) repeatable: bool,
@@ -116,14 +113,10 @@ pub(crate) struct XargsArgs {
     pub(crate) times: bool,
     /// Also cache the result of a command that exits with an error, such as grep without a match
     #[arg(
-        long = "cache-failures",
-        default_value_if("_remember_failures", "true", "true"),
+        long,
         conflicts_with = "retries"
     )]
-    pub(crate) remember_failures: bool,
-    /// The same as --cache-failures
-    #[arg(long = "remember-failures", hide_short_help = true, conflicts_with = "retries")]
-    _remember_failures: bool,
+    pub(crate) cache_failures: bool,
     /// Read all items first, and show on a terminal how long the rest will take
     #[arg(long)]
     pub(crate) eta: bool,

@@ -31,10 +31,10 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
     pool::prepare(&rule, &mut command, &args.command)?;
     let withheld = pool::withheld_note(&rule);
     let options = RecordOptions {
-        is_new: args.no_memo,
+        is_new: args.no_cache,
         is_repeatable: args.declared.repeatable,
         has_network: args.network,
-        remembers_failure: args.remember_failures,
+        remembers_failure: args.cache_failures,
         timeout: args.declared.timeout.map(Duration::from),
         ..RecordOptions::default()
     };

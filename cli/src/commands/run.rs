@@ -74,7 +74,7 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
     }
     drop(planning);
     events.emit(&Event::Planned(thunk, planned.description.clone()));
-    if args.no_memo {
+    if args.no_cache {
         store.copies().set_aside(thunk)?;
     }
     let runtime = runtime::start()?;

@@ -152,10 +152,10 @@ fn options_of(args: &XargsArgs, is_resumed: bool) -> Result<XargsOptions, CliErr
     let policy = XargsPolicy {
         record: RecordOptions {
             has_network: args.pool.network,
-            is_new: args.no_memo,
+            is_new: args.no_cache,
             is_repeatable: args.repeatable,
             timeout: args.timeout.map(Duration::from),
-            remembers_failure: args.remember_failures,
+            remembers_failure: args.cache_failures,
             ..RecordOptions::default()
         },
         compares_times: args.times,

@@ -17,7 +17,7 @@ const COMMANDS: [(&str, i32); 5] = [
     ("run --timeout 600 --env A=4 -- sh -c 'sh once $A'", 4),
     ("xargs sh once ::: 0", 0),
     ("xargs {} once ::: sh no-such-program", 1),
-    ("test --no-memo lines suite", 0),
+    ("test --no-cache lines suite", 0),
 ];
 
 fn project() -> Project {

@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use mesh_tests::{MeshHome, Network, NodeProcess, Project, TestMesh, binary, finished};
+use mesh_tests::{MeshHome, Network, NodeProcess, Project, binary, finished};
 use serde_json::{Value, json};
 
 use super::examples::CLEANUP;
@@ -126,12 +126,12 @@ fn braces_that_name_no_column_reach_the_command() {
 }
 
 #[test]
-fn the_released_names_of_flags_have_their_effect() {
+fn a_cached_failure_is_repeated_until_no_cache_replaces_it() {
     let (mesh, project) = (MeshHome::new(), Project::made([("fail", "echo $$; exit 1")]));
     for (command, items) in [("run", ""), ("xargs", " ::: a")] {
-        let [first, second, third] = ["", "", " --no-memo"].map(|flag| {
+        let [first, second, third] = ["", "", " --no-cache"].map(|flag| {
             let line =
-                format!("{command} --repeatable --remember-failures{flag} -- sh fail{items}");
+                format!("{command} --repeatable --cache-failures{flag} -- sh fail{items}");
             let mut run = project.command(binary());
             run.envs(mesh.variables()).args(line.split(' ')).output().unwrap().stdout
         });
@@ -140,30 +140,9 @@ fn the_released_names_of_flags_have_their_effect() {
 }
 
 #[test]
-fn pipes_get_the_released_lines() {
-    let (members, project) = (TestMesh::on_loopback(1), Project::made([("a.c", "int a;")]));
-    let command = |line: &str| {
-        let mut command = members.home(0).command(line.split(' '));
-        command.current_dir(project.directory());
-        command
-    };
-    for (line, beginnings) in [
-        ("status", &["builds: 0 builds, 0 of 0 thunks leased", "leases so far: ", "records: "][..]),
-        ("build -- cc -c a.c", &[]),
-        ("build -- cc -c a.c", &[]),
-        ("explain a.o", &["Its result was reused"]),
-        ("explain -- cc -c a.c", &["The memo has the result"]),
-        ("stats", &["thunks ", "  reused, own ", "path-bound ", "local calls ", "store "]),
-        ("doctor", &["works "]),
-    ] {
-        let done = finished(command(line).output().unwrap());
-        for beginning in beginnings {
-            assert!(
-                done.stdout.lines().any(|it| it.starts_with(beginning)),
-                "{beginning}: {done:?}"
-            );
-        }
-    }
-    let done = finished(command("build -- true").env("MESH_HOME", "/proc/none").output().unwrap());
+fn scripts_get_the_documented_summary() {
+    let mesh = MeshHome::new();
+    let mut build = mesh.command(["build", "--", "true"]);
+    let done = finished(build.env("MESH_HOME", "/proc/none").output().unwrap());
     assert!(done.stderr.contains("mesh: 0 thunks, 0 run, 0 reused"), "{done:?}");
 }

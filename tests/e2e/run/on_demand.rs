@@ -62,7 +62,7 @@ fn files_that_have_not_arrived_yet_look_as_they_do_here() {
         // The second time, the files are predicted.
         for _ in 0..2 {
             let done = finished(
-                elsewhere(members.home(0), place.path(), &["--no-memo"], line).output().unwrap(),
+                elsewhere(members.home(0), place.path(), &["--no-cache"], line).output().unwrap(),
             );
             assert!(done.stderr.contains("run by"), "{line}: {done:?}");
             assert_eq!(done.ok(), shell(place.path(), line), "{line}");
@@ -81,7 +81,7 @@ fn a_private_file_stays_here_unless_it_is_shared() {
     shell(place.path(), "mkdir work keys; echo hidden > keys/id; echo ../keys/id > work/name");
     for (options, said) in [
         (&[][..], "keys/id, which mesh does not send"),
-        (&["--no-memo", "--share=../keys"], "run by n1"),
+        (&["--no-cache", "--share=../keys"], "run by n1"),
     ] {
         let done = finished(
             elsewhere(members.home(0), &place.path().join("work"), options, "wc -c < $(cat name)")

@@ -108,7 +108,7 @@ fn a_command_runs_once_and_its_output_is_repeated() {
     assert_eq!(site.read("out"), "a\nb\nc\n");
     assert!(second.stderr.starts_with("warned\nmesh: 1 thunk, 0 run, 1 reused"), "{second:?}");
     assert_eq!((second.stdout.as_str(), first.stdout.as_str()), ("said\n", "said\n"));
-    let third = site.run(&[&["--no-memo"], &line[..]].concat());
+    let third = site.run(&[&["--no-cache"], &line[..]].concat());
     assert!(third.stderr.contains(", 1 run, 0 reused"), "{third:?}");
 }
 
@@ -124,7 +124,7 @@ fn no_memo_runs_a_command_again_in_a_mesh() {
     };
     let first = run(&[]);
     assert_eq!(run(&[]), first);
-    let again = run(&["--no-memo"]);
+    let again = run(&["--no-cache"]);
     assert_ne!(again, first);
     assert_eq!(run(&[]), again);
 }
@@ -566,7 +566,7 @@ fn a_command_always_sees_the_same_attributes_of_its_inputs() {
         command.args([
             "run",
             "-q",
-            "--no-memo",
+            "--no-cache",
             "-i",
             "in",
             "-i",

@@ -145,7 +145,7 @@ fn a_failure_refutes_an_earlier_pass_with_the_same_inputs() {
     let mesh = MeshHome::new();
     let own = Checkout::new(&mesh, "alice", &[("list", "sleep 0.05 < a\n"), ("a", "1")]);
     assert_eq!(own.ran("lines list"), ["sleep 0.05 < a passed"]);
-    assert_eq!(own.ran("--no-memo --timeout 0.001 lines list"), ["sleep 0.05 < a failed"]);
+    assert_eq!(own.ran("--no-cache --timeout 0.001 lines list"), ["sleep 0.05 < a failed"]);
     assert_eq!(own.ran("lines list"), ["sleep 0.05 < a passed"]);
 }
 

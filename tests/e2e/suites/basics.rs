@@ -131,7 +131,7 @@ fn the_tests_of_a_crate_run_as_under_cargo() {
     assert_eq!(first.names("verdict", "passed"), ["(whole program)", "panics", "prints", "reads"]);
     assert!(first.output("bad_without_panic").contains("did not panic"));
     project.edit("echo no > crate/data");
-    assert_eq!(test(&project, &mesh, "--remember-failures crate").ran(), ["bad_crash", "reads"]);
+    assert_eq!(test(&project, &mesh, "--cache-failures crate").ran(), ["bad_crash", "reads"]);
     assert_eq!(test(&project, &mesh, "crate -- --ignored").failed(), ["ignored"]);
     let logged = test(&project, &mesh, "--cargo=--lib crate -- p --skip bad --logfile log");
     assert_eq!(logged.names("verdict", "passed"), ["panics", "prints"]);
@@ -222,7 +222,7 @@ fn a_test_that_looks_for_a_device_runs_here() {
     let (project, members) = (Project::own("suites"), TestMesh::on_loopback(2));
     project.edit("seq -f ': %g' 8 > list; echo '! test -e /sys/class/net' >> list");
     test(&project, members.home(0), "--local lines list");
-    let done = test(&project, members.home(0), "--no-memo --remote-only lines list");
+    let done = test(&project, members.home(0), "--no-cache --remote-only lines list");
     assert!(done.failed().len() == 1 && !done.names("worker", "n1").is_empty());
 }
 
@@ -251,10 +251,10 @@ fn pytest_has_the_same_verdicts_on_another_member() {
     let Some(project) = with_pytest() else { return };
     let members = TestMesh::on_loopback(2);
     assert_eq!(test(&project, members.home(0), "-C pytest --local").failed(), BAD);
-    let again = test(&project, members.home(0), "-C pytest --remote-only --no-memo");
+    let again = test(&project, members.home(0), "-C pytest --remote-only --no-cache");
     assert_eq!((again.failed(), again.1.len()), (BAD.to_vec(), 27));
     // A shard with a failure is confirmed here.
-    let good = "-C pytest --remote-only --no-memo -- --ignore tests/test_bad.py";
+    let good = "-C pytest --remote-only --no-cache -- --ignore tests/test_bad.py";
     assert_eq!(test(&project, members.home(0), good).names("worker", "n1").len(), 23);
     assert_eq!(test(&project, members.home(0), "-C pytest --local").ran(), bad_file());
 }

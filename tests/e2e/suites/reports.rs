@@ -83,7 +83,7 @@ fn tests_see_the_session_here_and_on_other_members() {
     fs::write(project.directory().join("list"), list).unwrap();
     let without = test(&project, members.home(0), "--local -f DISPLAY lines list");
     assert_eq!(without.names("verdict", "skipped").len(), 2);
-    for place in ["--local", "--remote-only --no-memo"] {
+    for place in ["--local", "--remote-only --no-cache"] {
         let done = test_with(&project, members.home(0), &format!("{place} lines list"), &session);
         assert_eq!(done.names("verdict", "passed").len(), 8);
         assert_eq!(done.names("worker", "n1").len() >= 6, place != "--local");

@@ -124,7 +124,7 @@ fn a_machine_that_cannot_isolate_runs_nothing_for_others() {
     let _node = laptop.join(&mut desk);
     laptop.run(&["resume"]).ok();
     let status = laptop.run(&["status"]).ok();
-    assert!(status.contains("accepts no thunks from others: cannot isolate"), "{status}");
+    assert!(status.contains("accepts no steps from others: cannot isolate"), "{status}");
     let report =
         laptop.project.build(With::Elsewhere(desk.home()), "cc -c f.c").ok().report.unwrap();
     let peers = report.json["peers"].as_array().unwrap();

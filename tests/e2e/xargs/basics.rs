@@ -164,7 +164,7 @@ fn results_and_tags_tell_which_item_wrote_what() {
 #[test]
 fn failures_are_remembered_only_on_request() {
     let bench = Bench::new();
-    let remember = "--remember-failures";
+    let remember = "--cache-failures";
     for (option, counts) in [(remember, "1 run"), (remember, "0 run"), ("--eta", "1 run")] {
         let done = bench.run(&[option, "grep", "-c", "x"], "1.txt");
         assert_eq!((done.code, done.stdout.as_str()), (Some(1), "0\n"), "{done:?}");

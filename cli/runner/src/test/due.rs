@@ -38,7 +38,7 @@ impl Run<'_> {
             _ => None,
         };
         let is_remembered = |test: &Test| {
-            options.remember_failures
+            options.cache_failures
                 || submitted.as_ref().is_some_and(|all| !all.contains(&*test.name))
         };
         let lacks_part = |test: &Test| {
@@ -47,7 +47,7 @@ impl Run<'_> {
                 || last.remarks.is_some_and(|it| !self.store.contains(it.digest()));
             is_lost.then(|| Reason::Doubt("its part of the reports is not known".to_owned()))
         };
-        let mut reason = |at: &usize| match options.no_memo || options.repeat.is_some() {
+        let mut reason = |at: &usize| match options.no_cache || options.repeat.is_some() {
             true => Some(Reason::Asked),
             false => record
                 .reason_to_run(&tests[*at], is_remembered(&tests[*at]), checker)
@@ -78,7 +78,7 @@ impl Run<'_> {
                 bound.extend(unit);
             }
         }
-        if !options.no_memo && options.repeat.is_none() && matches!(stage, Stage::Whole) {
+        if !options.no_cache && options.repeat.is_none() && matches!(stage, Stage::Whole) {
             let vain = bound.iter().filter(|at: &&usize| {
                 let test = &tests[**at];
                 record.is_watched_in_vain(test, checker) && misses_variable(test).is_none()

@@ -221,7 +221,7 @@ impl Run<'_> {
             self.code = self.suites.first().map_or(SUCCESS, |it| it.suite.kind.empty_code());
         }
         let mut checker = self.checker();
-        if !self.options.no_memo
+        if !self.options.no_cache
             && self.options.repeat.is_none()
             && !matches!(stage, Stage::Resume(..))
         {
@@ -274,7 +274,7 @@ impl Run<'_> {
         for (at, run) in self.suites.iter_mut().enumerate() {
             let SuiteRun { record, withheld, .. } = run;
             let known =
-                (!self.options.no_memo).then(|| record.recall_listing(&mut checker)).flatten();
+                (!self.options.no_cache).then(|| record.recall_listing(&mut checker)).flatten();
             let known =
                 known.filter(|_| record.remarks.is_none_or(|it| self.store.contains(it.digest())));
             match known.filter(|inputs| !withheld.are_missed(self.store, inputs)) {

@@ -28,9 +28,9 @@ pub struct TestOptions {
     /// Time limit of each test.
     pub timeout: Option<Duration>,
     /// Tests run even if their verdicts are known.
-    pub no_memo: bool,
+    pub no_cache: bool,
     /// Failures count as known verdicts.
-    pub remember_failures: bool,
+    pub cache_failures: bool,
     /// The tests use the network, so nobody follows their system calls.
     pub has_network: bool,
     /// Cargo prints no progress.

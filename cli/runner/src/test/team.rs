@@ -50,7 +50,7 @@ impl Run<'_> {
                 record.runs.get(*name).is_some_and(|it| it.verdict == Verdict::Failed)
             };
             let refuted = record.marks_of(record.ran.iter().filter(has_failed));
-            if let Some(team) = team.filter(|_| self.options.no_memo && !refuted.is_empty()) {
+            if let Some(team) = team.filter(|_| self.options.no_cache && !refuted.is_empty()) {
                 team.withdraw(&refuted)?;
             }
             run.record.close(self.store, key.as_ref().is_some_and(Result::is_ok))?;

@@ -119,8 +119,8 @@ fn options_of(args: &TestArgs) -> TestOptions {
         retries: args.retries,
         repeat: args.repeat,
         timeout: args.timeout.map(Duration::from),
-        no_memo: args.no_memo,
-        remember_failures: args.remember_failures,
+        no_cache: args.no_cache,
+        cache_failures: args.cache_failures,
         has_network: args.pool.network,
         quiet: args.quiet,
     }
