@@ -112,10 +112,7 @@ pub(crate) struct XargsArgs {
     #[arg(long)]
     pub(crate) times: bool,
     /// Also cache the result of a command that exits with an error, such as grep without a match
-    #[arg(
-        long,
-        conflicts_with = "retries"
-    )]
+    #[arg(long, conflicts_with = "retries")]
     pub(crate) cache_failures: bool,
     /// Read all items first, and show on a terminal how long the rest will take
     #[arg(long)]

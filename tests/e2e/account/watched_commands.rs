@@ -31,7 +31,7 @@ fn statistics_count_commands_and_tests() {
     assert_eq!(Vec::from_iter(reasons.values()), [2], "{reasons:?}");
     assert!(
         mesh.ok(["stats"])
-            .contains("commands                   8\n  reused                   3   38 %")
+            .contains("commands                   8\n  cached                   3   38 %")
     );
 }
 

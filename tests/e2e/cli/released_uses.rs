@@ -130,8 +130,7 @@ fn a_cached_failure_is_repeated_until_no_cache_replaces_it() {
     let (mesh, project) = (MeshHome::new(), Project::made([("fail", "echo $$; exit 1")]));
     for (command, items) in [("run", ""), ("xargs", " ::: a")] {
         let [first, second, third] = ["", "", " --no-cache"].map(|flag| {
-            let line =
-                format!("{command} --repeatable --cache-failures{flag} -- sh fail{items}");
+            let line = format!("{command} --repeatable --cache-failures{flag} -- sh fail{items}");
             let mut run = project.command(binary());
             run.envs(mesh.variables()).args(line.split(' ')).output().unwrap().stdout
         });
