@@ -2,9 +2,9 @@
 
 use mesh_node::control::{NodeStatus, PeerStatus, Reply, Request, RevokedBy, ask};
 use mesh_node::net::membership::Membership;
-use mesh_node::owner::Rest;
 use mesh_node::records::CopyCounts;
 use mesh_protocol::sched::policy_name::PolicyNames;
+use mesh_protocol::sched::sharing::Rest;
 use mesh_protocol::wire::admission::PeerRegistry as _;
 use serde_json::{Value, json};
 

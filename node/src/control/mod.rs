@@ -32,6 +32,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::credit::Ledger;
+use mesh_protocol::sched::sharing::Rest;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Cohort, MeshId, Roles, Ticket, TicketId};
@@ -57,7 +58,6 @@ use crate::leasing::OwnCommands;
 use crate::net::membership::Membership;
 pub use crate::net::membership::TicketInfo;
 pub use crate::net::swarm::{Details, MemberDetails, MemberInfo, Presence, RevokedBy};
-use crate::owner::Rest;
 use crate::records::CopyCounts;
 use crate::submissions::{SubmissionInfo, UploadInfo};
 

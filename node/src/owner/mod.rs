@@ -12,12 +12,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mesh_protocol::sched::sharing::{Owner, SharingLimit, SharingSettings, Treatment};
+use mesh_protocol::sched::sharing::{Owner, Rest, SharingLimit, SharingSettings, Treatment};
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::typed::hours::Hours;
 use mesh_store::{Store, files};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub use self::monitor::Monitor;
@@ -62,19 +61,6 @@ impl Default for OwnerOptions {
             shares_by_credit: false,
         }
     }
-}
-
-/// State of a machine that accepts no thunks from others.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Rest {
-    /// The reason.
-    pub reason: SharingLimit,
-    /// The sign of the owner, or the hours.
-    pub detail: Option<String>,
-    /// Time at which the reason ends unless something happens, in seconds since 1970.
-    pub until_s: Option<u64>,
-    /// True if running thunks of others are frozen.
-    pub freezes: bool,
 }
 
 /// Sets the number of slots that this machine shares. Clones share one policy. Measurements end

@@ -104,6 +104,19 @@ pub enum SharingLimit {
 }
 
 /// Formats the reason for people.
+/// State of a machine that accepts no thunks from others.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Rest {
+    /// The reason.
+    pub reason: SharingLimit,
+    /// The sign of the owner, or the hours.
+    pub detail: Option<String>,
+    /// Time at which the reason ends unless something happens, in seconds since 1970.
+    pub until_s: Option<u64>,
+    /// True if running thunks of others are frozen.
+    pub freezes: bool,
+}
+
 impl fmt::Display for SharingLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
