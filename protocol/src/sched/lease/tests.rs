@@ -510,8 +510,10 @@ fn workers_that_never_answer_hold_no_thunk_forever() {
             break (lease, name);
         }
         bench.pass(limits::HEARTBEAT);
+        // These members report no lack of progress, so only the timeout for hangs makes their runs late.
         assert!(
-            bench.now < Time::ZERO + limits::UNSEEN_RUN_TIME.saturating_mul(40),
+            bench.now
+                < Time::ZERO + limits::HEALTHY_RUN_TIME.saturating_mul(2 * tuning::WITNESS_FACTOR),
             "{:?}",
             bench.leases.counts()
         );

@@ -14,6 +14,7 @@ fn a_full_requester_lets_further_workers_return_one_after_the_other_from_the_lon
         let input = Input::Opened(StreamId(number), PeerId(key), open);
         bench.leases.handle(bench.now, input, &mut bench.effects);
     }
+    bench.effects.retain(|it| !matches!(it, Effect::Send(_, FromRequester::Report { .. })));
     let waits = Vec::from_iter(bench.effects.chunks(2).map(|effects| match effects {
         [Effect::Send(stream, FromRequester::Refuse(ms)), Effect::Close(it)] if it == stream => *ms,
         other => panic!("{other:?}"),
