@@ -93,14 +93,13 @@ def test_seeded_calls_and_temporary_files_are_remembered():
     assert {number for number, _ in first} == {2 * random.Random(1).random()}
 
 
-@pytest.mark.parametrize("name", ["cache", "memo"])
-def test_memo_chooses_what_is_remembered(name):
-    first, second = twice(stamp, **{name: False})
+def test_cache_chooses_what_is_remembered():
+    first, second = twice(stamp, cache=False)
     assert len({*first, *second}) == 6
-    first, second = twice(lambda _: os.urandom(8), **{name: "always"})
+    first, second = twice(lambda _: os.urandom(8), cache="always")
     assert first == second and len(set(first)) == 3
-    with pytest.raises(ValueError, match=f"{name} must be"):
-        mesh.map(stamp, [1], **{name: "sometimes"})
+    with pytest.raises(ValueError, match="cache must be"):
+        mesh.map(stamp, [1], cache="sometimes")
 
 
 def test_an_executor_remembers_only_if_asked():

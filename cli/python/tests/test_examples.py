@@ -49,7 +49,7 @@ def encode(*words):
     return video.main(["--preset=veryfast", *map(str, words)])
 
 
-def one_by_one(line, pieces, memo, progress, **options):
+def one_by_one(line, pieces, cache, progress, **options):
     for piece in pieces:
         subprocess.run(line.replace("{.}", Path(piece).stem).replace("{}", piece), shell=True, **options)
 

@@ -50,7 +50,7 @@ def ffmpeg(line):
     return done.stdout, done.stderr.decode()
 
 
-def one_by_one(line, pieces, memo, progress, **options):
+def one_by_one(line, pieces, cache, progress, **options):
     for piece in pieces:
         subprocess.run(line.replace("{.}", Path(piece).stem).replace("{}", piece), shell=True, **options)
 

@@ -32,12 +32,20 @@ impl Live {
 /// Calls `update` at intervals until it returns nothing, and passes the commands that it returns to the node of their home.
 pub(super) fn follow(update: impl Fn() -> Option<(PathBuf, OwnCommands)> + Send + 'static) {
     let follow = move || {
-        let mut were_running = false;
+        // The node that has to learn when none runs any more.
+        let mut told: Option<PathBuf> = None;
         loop {
             std::thread::sleep(OwnCommands::INTERVAL);
-            let Some((home, commands)) = update() else { return };
-            if std::mem::replace(&mut were_running, commands.count > 0) || commands.count > 0 {
+            let (current, before) = (update(), told.take());
+            let has_ended = current.is_none();
+            let running = current.filter(|(_, commands)| commands.count > 0);
+            let none = || Some((before?, OwnCommands::new(0, std::iter::empty())));
+            if let Some((home, commands)) = running.or_else(none) {
+                told = (commands.count > 0).then(|| home.clone());
                 let _ = ask(&home, &Request::Running(commands));
+            }
+            if has_ended {
+                return;
             }
         }
     };

@@ -163,7 +163,7 @@ fn a_terminal_shows_running_thunks_and_then_a_summary() {
     let mut stdin = child.stdin.take().unwrap();
     writeln!(stdin, "{quick}\n{endless}").unwrap();
 
-    let step = |line: &str| line.ends_with("s sh -c while :; do :; done");
+    let step = |line: &str| line.ends_with("s sh -c 'while :; do :; done'");
     let status = |line: &str| line.starts_with("[") && line.contains(" 0 cached");
     let both = |terminal: &Terminal| terminal.line(step).and(terminal.line(status)).is_some();
     assert!(terminal.show_until(both), "{:?}", terminal.raw);
@@ -292,7 +292,7 @@ fn a_node_shows_the_thunks_that_it_runs_and_their_requesters() {
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut forcing = command.spawn().unwrap();
     writeln!(forcing.stdin.take().unwrap(), "{endless}").unwrap();
-    let step = |line: &str| line.ends_with("s n0: sh -c while :; do :; done");
+    let step = |line: &str| line.ends_with("s n0: sh -c 'while :; do :; done'");
     let status = |line: &str| line.starts_with("1 running for others  0 done");
     let both = |terminal: &Terminal| terminal.line(step).and(terminal.line(status)).is_some();
     assert!(terminal.show_until(both), "{:?}", terminal.raw);

@@ -111,7 +111,7 @@ fn top_names_an_action_that_runs_here_and_then_its_failed_build() {
     client.execute(&Script::new("false", files([]), &[]));
     drop(running);
     wait_until("the end of the build", || shows("failed: 0 cached, 1 here"));
-    assert!(!shows("//a:target"));
+    wait_until("the next report of the session", || !shows("//a:target"));
 }
 
 #[test]
