@@ -272,5 +272,8 @@ fn each_member_has_the_figures_of_the_team() {
     assert!(stats["team"]["oldest_copy_days"].as_u64().is_some_and(|it| it <= 1), "{stats}");
     let text = members.home(2).ok(["stats"]);
     let words = Vec::from_iter(text.split_whitespace()).join(" ");
-    assert!(words.contains("steps from cache 4 50 % steps run 4 50 % 4 100 % no other member"), "{text}");
+    assert!(
+        words.contains("steps from cache 4 50 % steps run 4 50 % 4 100 % no other member"),
+        "{text}"
+    );
 }

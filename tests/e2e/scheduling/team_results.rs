@@ -103,7 +103,7 @@ fn explain_forget_and_gc_know_the_results_of_commands() {
         "{explained}"
     );
     assert!(own.run("sort in > out").0);
-    assert!(own.mesh("explain out").ok().contains("was reused"));
+    assert!(own.mesh("explain out").ok().contains("came from the cache"));
 
     own.mesh("forget out").ok();
     assert_eq!([(); 2].map(|()| own.run("sort in > out").0), [false, true]);

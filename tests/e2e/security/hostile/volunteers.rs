@@ -216,7 +216,8 @@ fn a_volunteer_gets_nothing_of_a_private_project() {
     let claiming = runtime.spawn(async move {
         while let Ok(bytes) = hear(&mut claim).await {
             let message = FromRequester::decode(&bytes).unwrap();
-            assert!(matches!(message, FromRequester::Dry | FromRequester::Alive), "{message:?}");
+            use FromRequester::{Alive, Dry, Report};
+            assert!(matches!(message, Dry | Alive | Report { resumes: false }), "{message:?}");
             let _ = say(&mut claim, &FromWorker::Heartbeat(BTreeSet::new())).await;
         }
     });
