@@ -159,6 +159,9 @@ impl Inquiry {
             if is_named && secrecy.consent == Consent::Earlier || self.has_consent(source, *secrecy)
             {
                 secrecy.consent = Consent::Given;
+            } else {
+                // Work that reads the file without its name ends the chain of what the user has named.
+                secrecy.consent = Consent::Missing;
             }
         }
     }
