@@ -303,6 +303,13 @@ impl Inquiry {
         owners
     }
 
+    /// Returns the projects of a link and of its target, and the link itself if it is private. Its directory has no links.
+    pub fn of_link(&mut self, link: &Path) -> Owners {
+        let mut owners = self.of_path(link).projects();
+        self.add_file(link, &mut owners);
+        owners
+    }
+
     /// Returns the owners of a path, and of everything below it.
     pub fn of_all_at(&mut self, path: &Path) -> Owners {
         self.of_tree(path, Directory::has_owned_files)

@@ -53,6 +53,12 @@ fn encoded_texts_in(bytes: &[u8], depth: u32) -> BTreeSet<String> {
             ));
         }
     }
+    // A whole source in base64, where an encoded text has another alignment.
+    for at in find_iter(bytes, "Y2hhciB0ZXh0W10g").filter(|_| depth > 0) {
+        let is_digit = |it: &&u8| it.is_ascii_alphanumeric() || b"+/=".contains(it);
+        let line = Vec::from_iter(bytes[at..].iter().take_while(is_digit).copied());
+        texts.extend(encoded_texts_in(&BASE64.decode(&line).unwrap_or_default(), depth - 1));
+    }
     texts
 }
 

@@ -117,7 +117,7 @@ impl<'a> Describer<'a> {
             if entry.as_ref().is_some_and(|entry| entry.status.kind == FILE) {
                 self.sharing.check_metadata(place)?;
             } else if entry.as_ref().is_some_and(|entry| entry.target.is_some()) {
-                self.sharing.check_owners(place)?;
+                self.sharing.check_link(place)?;
             }
             entries.insert(place.into(), entry);
         }

@@ -172,7 +172,12 @@ impl Sharing {
         self.check(|inquiry| inquiry.of_path(path).projects())
     }
 
-    /// Checks the same for everything at or below a path.
+    /// Checks the same for a link, and that it is not private. Nothing else may show that its target is.
+    pub(crate) fn check_link(&self, link: &Path) -> Result<(), OnlyHere> {
+        self.check(|inquiry| inquiry.of_link(link))
+    }
+
+    /// Checks the projects of everything at or below a path.
     pub(crate) fn check_owners_below(&self, path: &Path) -> Result<(), OnlyHere> {
         self.check(|inquiry| inquiry.projects_at(path))
     }
