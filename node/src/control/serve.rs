@@ -26,8 +26,8 @@ use tokio::task::JoinSet;
 
 use super::shutdown::{EndReason, Lifetime, Shutdown};
 use super::{
-    Details, NodeStatus, PATIENCE, Peers, REPLY, REQUEST, Reply, Request, bounded, find, frame,
-    session, subscription,
+    Details, NodeStatus, PATIENCE, Peers, REPLY, REQUEST, Reply, Request, find, frame, session,
+    subscription,
 };
 use crate::activity::{self, Describe};
 use crate::in_place::in_place;
@@ -393,7 +393,9 @@ async fn serve_connection(
     stop: &mpsc::Sender<()>,
     sessions: Arc<Semaphore>,
 ) -> io::Result<Option<(UnixStream, Option<Audience>, OwnedSemaphorePermit)>> {
-    let body = within(PATIENCE, read_request(&mut stream)).await?;
+    let body =
+        within(PATIENCE, crate::frame::read(&mut stream, REQUEST.bytes_max, PATIENCE)).await?;
+    let Some(body) = body else { return Ok(None) };
     let request = match codec::decode(REQUEST, &body) {
         Ok(request) => request,
         Err(error) => {
@@ -445,15 +447,6 @@ async fn serve_connection(
         let _ = stop.try_send(());
     }
     Ok(session.map(|session| (stream, audience, session)))
-}
-
-async fn read_request(stream: &mut UnixStream) -> io::Result<Vec<u8>> {
-    let mut length = [0; 4];
-    stream.read_exact(&mut length).await?;
-    let length = bounded(length, REQUEST)?;
-    let mut body = Vec::new();
-    stream.take(length).read_to_end(&mut body).await?;
-    Ok(body)
 }
 
 async fn within<T>(patience: Span, act: impl Future<Output = io::Result<T>>) -> io::Result<T> {

@@ -6,10 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use super::lease::Lease;
-use super::slab::Key;
 use super::state::{OracleSim, Phase};
-use super::transfers::{Receiver, Transfer};
+use super::transfers::Receiver;
+use super::{LeaseKey, TransferKey};
 use crate::platform::HostId;
 use crate::policy::Placement;
 use crate::simulation::DataModel;
@@ -34,7 +33,7 @@ pub(super) struct EarlyTransfers {
     arrived: Vec<u64>,
     /// Inputs that were sent, each with its transfer until that ends. Only for
     /// [`DataModel::Edges`], in which hosts have no replicas that would show this.
-    edges: BTreeMap<(TaskId, ObjectId, HostId), Option<Key<Transfer>>>,
+    edges: BTreeMap<(TaskId, ObjectId, HostId), Option<TransferKey>>,
 }
 
 impl EarlyTransfers {
@@ -97,7 +96,7 @@ impl OracleSim<'_> {
     /// Fetches an input for a lease, unless it was sent early. Returns true if the lease must wait.
     pub(super) fn await_input(
         &mut self,
-        lease: Key<Lease>,
+        lease: LeaseKey,
         edge @ (_, input, host): (TaskId, ObjectId, HostId),
     ) -> bool {
         match self.early.edges.remove(&edge) {

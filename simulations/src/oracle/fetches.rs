@@ -1,8 +1,8 @@
 //! Fetches of objects: the choice of a source, and the arrival.
 
-use super::slab::Key;
+use super::TransferKey;
 use super::state::{OracleEvent, OracleSim};
-use super::transfers::{Receiver, Transfer};
+use super::transfers::Receiver;
 use crate::kernel::{Purpose, RandomStream, SimDuration};
 use crate::platform::HostId;
 use crate::simulation::{DataModel, TransferRecord};
@@ -19,7 +19,7 @@ impl OracleSim<'_> {
         object: ObjectId,
         to: HostId,
         receiver: Receiver,
-    ) -> Option<Key<Transfer>> {
+    ) -> Option<TransferKey> {
         let bytes = self.setup.graph.object(object).bytes;
         let key = self.transfers.add(&mut self.replicas, (object, bytes), to, receiver)?;
         self.start_transfer(key);
@@ -28,7 +28,7 @@ impl OracleSim<'_> {
 
     /// Starts a transfer from the least busy source. Without a source, retries after the detection
     /// delay.
-    fn start_transfer(&mut self, key: Key<Transfer>) {
+    fn start_transfer(&mut self, key: TransferKey) {
         let Some(transfer) = self.transfers.get(key) else { return };
         let (object, to) = (transfer.object, transfer.to);
         let now = self.queue.now();
@@ -73,7 +73,7 @@ impl OracleSim<'_> {
     }
 
     /// Completes a transfer.
-    pub(super) fn on_transfer_done(&mut self, key: Key<Transfer>) {
+    pub(super) fn on_transfer_done(&mut self, key: TransferKey) {
         let from = self.transfers.set_event(key, None).and_then(|transfer| transfer.from);
         self.transfers.stop(&mut self.queue, key);
         let Some(transfer) = self.transfers.remove(&mut self.replicas, key) else { return };
@@ -103,7 +103,7 @@ impl OracleSim<'_> {
     }
 
     /// Looks for a source again; without one, marks the object as lost if anybody waits for it.
-    pub(super) fn on_transfer_retry(&mut self, key: Key<Transfer>) {
+    pub(super) fn on_transfer_retry(&mut self, key: TransferKey) {
         let Some(transfer) = self.transfers.set_event(key, None) else { return };
         let (object, to, is_awaited) = (transfer.object, transfer.to, transfer.is_awaited());
         if self.choose_source(object, to).is_some() {

@@ -1,6 +1,6 @@
 //! Leases, from placement to receipt.
 
-use super::slab::Key;
+use super::LeaseKey;
 use super::state::{OracleEvent, OracleSim, Phase};
 use super::transfers::Receiver;
 use crate::kernel::{EventId, SimDuration, SimTime};
@@ -126,7 +126,7 @@ impl OracleSim<'_> {
     }
 
     /// Schedules an event of a lease after the control latency.
-    fn send_control(&mut self, key: Key<Lease>, event: OracleEvent) {
+    fn send_control(&mut self, key: LeaseKey, event: OracleEvent) {
         let control = self.setup.platform.control_latency;
         if control == SimDuration::ZERO {
             // Without latency this saves an event per message.
@@ -142,7 +142,7 @@ impl OracleSim<'_> {
     }
 
     /// Fetches the missing inputs when a lease reaches its host.
-    pub(super) fn on_lease_received(&mut self, key: Key<Lease>) {
+    pub(super) fn on_lease_received(&mut self, key: LeaseKey) {
         let Some(lease) = self.leases.get_mut(key) else { return };
         lease.event = None;
         let (task, host) = (lease.task, lease.host);
@@ -171,7 +171,7 @@ impl OracleSim<'_> {
     }
 
     /// Records the arrival of an input.
-    pub(super) fn on_input_received(&mut self, key: Key<Lease>, bytes: u64) {
+    pub(super) fn on_input_received(&mut self, key: LeaseKey, bytes: u64) {
         let Some(lease) = self.leases.get_mut(key) else { return };
         lease.fetched += bytes;
         lease.pending -= 1;
@@ -181,7 +181,7 @@ impl OracleSim<'_> {
         }
     }
 
-    fn enqueue(&mut self, key: Key<Lease>, host: HostId) {
+    fn enqueue(&mut self, key: LeaseKey, host: HostId) {
         self.host_states[host.index()].queue.push_back(key);
         self.start_next(host);
     }
@@ -223,7 +223,7 @@ impl OracleSim<'_> {
     }
 
     /// Frees the core and sends the receipt when a task has been executed.
-    pub(super) fn on_executed(&mut self, key: Key<Lease>) {
+    pub(super) fn on_executed(&mut self, key: LeaseKey) {
         let now = self.queue.now();
         let Some(lease) = self.leases.get_mut(key) else { return };
         lease.event = None;
@@ -247,7 +247,7 @@ impl OracleSim<'_> {
     }
 
     /// Completes the task when its receipt reaches the requester.
-    pub(super) fn on_receipt(&mut self, key: Key<Lease>) {
+    pub(super) fn on_receipt(&mut self, key: LeaseKey) {
         let Some(lease) = self.release(key) else { return };
         let task = lease.task;
         // As in Batsim, a job that needs exactly its limit has reached it.
@@ -323,8 +323,8 @@ impl OracleSim<'_> {
     }
 
     /// Removes a lease and frees its resources.
-    pub(super) fn release(&mut self, key: Key<Lease>) -> Option<Lease> {
-        let lease = self.leases.remove(key)?;
+    pub(super) fn release(&mut self, key: LeaseKey) -> Option<Lease> {
+        let lease = self.leases.try_remove(key)?;
         self.host_states[lease.host.index()].memory_free +=
             self.setup.graph.task(lease.task).memory;
         for (host, cores) in lease.shares() {

@@ -25,7 +25,6 @@ mod lease;
 mod outages;
 mod rank_set;
 mod replicas;
-mod slab;
 mod state;
 mod transfers;
 mod view;
@@ -42,6 +41,10 @@ use crate::workload::{JobId, TaskId};
 
 use lease::Stage;
 use state::{OracleEvent, OracleSim, Phase};
+
+/// Positions in the slabs of leases and of transfers.
+type LeaseKey = usize;
+type TransferKey = usize;
 
 /// Simulates the setup under a policy. Reaching the horizon is an error.
 pub fn run(setup: Setup<'_>, policy: &mut dyn Policy) -> Result<Outcome, RunError> {

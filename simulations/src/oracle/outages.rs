@@ -1,8 +1,8 @@
 //! Outages of hosts, and the recovery of lost tasks and objects.
 
-use super::lease::{Lease, Stage};
+use super::LeaseKey;
+use super::lease::Stage;
 use super::replicas::Replica;
-use super::slab::Key;
 use super::state::{OracleEvent, OracleSim, Phase};
 use crate::platform::{Availability, HostId, OutageKind};
 use crate::simulation::Setup;
@@ -68,7 +68,7 @@ impl OracleSim<'_> {
     }
 
     /// Aborts a lease of a host that went down, unless the receipt is already travelling.
-    fn abort(&mut self, key: Key<Lease>, host: HostId) {
+    fn abort(&mut self, key: LeaseKey, host: HostId) {
         let now = self.queue.now();
         let Some(lease) = self.leases.get(key) else { return };
         // The lease of a batch job may belong to another host, which stays up.
@@ -94,7 +94,7 @@ impl OracleSim<'_> {
     }
 
     /// Removes a lease and its next event; returns its task.
-    fn revoke(&mut self, key: Key<Lease>) -> Option<TaskId> {
+    fn revoke(&mut self, key: LeaseKey) -> Option<TaskId> {
         let lease = self.release(key)?;
         if let Some(event) = lease.event {
             self.queue.cancel(event);
@@ -181,7 +181,7 @@ impl OracleSim<'_> {
     }
 
     /// Revokes a lease that still waits for a lost object.
-    fn revoke_if_missing(&mut self, key: Key<Lease>, object: ObjectId, lost: &mut Vec<ObjectId>) {
+    fn revoke_if_missing(&mut self, key: LeaseKey, object: ObjectId, lost: &mut Vec<ObjectId>) {
         let Some(lease) = self.leases.get(key) else { return };
         let (task, host) = (lease.task, lease.host);
         if lease.stage != Stage::Preparing || self.has_object(host, object) {

@@ -3,8 +3,7 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-use super::slab::Key;
-use super::transfers::Transfer;
+use super::TransferKey;
 use crate::platform::HostId;
 use crate::workload::ObjectId;
 
@@ -29,7 +28,7 @@ pub(super) enum Replica {
     /// Complete. The number is the host's position in `hosts`, valid while the host is up.
     Stored(u32),
     /// The transfer is in progress.
-    Incoming(Key<Transfer>),
+    Incoming(TransferKey),
 }
 
 impl Replicas {
@@ -60,7 +59,7 @@ impl Replicas {
     }
 
     /// Records that a transfer brings the object to the host.
-    pub(super) fn add_incoming(&mut self, host: HostId, object: ObjectId, transfer: Key<Transfer>) {
+    pub(super) fn add_incoming(&mut self, host: HostId, object: ObjectId, transfer: TransferKey) {
         self.replicas.insert(key(host, object), Replica::Incoming(transfer));
     }
 

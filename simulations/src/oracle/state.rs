@@ -6,30 +6,31 @@ use super::early::{EarlyTransfers, TransferStart};
 use super::lease::Lease;
 use super::rank_set::RankSet;
 use super::replicas::Replicas;
-use super::slab::{Key, Slab};
-use super::transfers::{Transfer, Transfers};
+use super::transfers::Transfers;
+use super::{LeaseKey, TransferKey};
 use crate::kernel::{EventId, EventQueue, SimDuration, SimTime};
 use crate::network::Topology;
 use crate::platform::{Availability, CacheState, HostId, Hosts};
 use crate::simulation::{DataModel, History, RunError, Setup, TaskRecord, Totals};
 use crate::workload::{JobId, ObjectId, ObjectOrigin, TaskId};
+use slab::Slab;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum OracleEvent {
     /// A job arrives.
     JobArrived(JobId),
     /// A lease reaches its host.
-    LeaseReceived(Key<Lease>),
+    LeaseReceived(LeaseKey),
     /// The latency of a transfer has passed; its bytes start to move.
-    TransferStarted(Key<Transfer>),
+    TransferStarted(TransferKey),
     /// A transfer is complete.
-    TransferDone(Key<Transfer>),
+    TransferDone(TransferKey),
     /// A task has been executed.
-    Executed(Key<Lease>),
+    Executed(LeaseKey),
     /// A receipt reaches the requester.
-    ReceiptReceived(Key<Lease>),
+    ReceiptReceived(LeaseKey),
     /// A transfer without a source looks for one again.
-    TransferRetry(Key<Transfer>),
+    TransferRetry(TransferKey),
     /// A host goes down.
     HostDown(HostId),
     /// The owner of a host starts or stops using it.
@@ -51,7 +52,7 @@ pub(super) enum Phase {
     /// The policy may place the task.
     Ready,
     /// The task is leased to a host.
-    Leased(Key<Lease>),
+    Leased(LeaseKey),
     /// The host went down, and the requester has not detected it yet.
     Orphaned,
     /// The requester has the receipt.
@@ -84,12 +85,12 @@ pub(super) struct HostState {
     pub(super) place: Option<u32>,
     pub(super) memory_free: u64,
     /// Leases that have all inputs and wait for a core.
-    pub(super) queue: VecDeque<Key<Lease>>,
-    pub(super) leases: Vec<Key<Lease>>,
+    pub(super) queue: VecDeque<LeaseKey>,
+    pub(super) leases: Vec<LeaseKey>,
     /// Tasks that the host was executing when it went down.
     pub(super) orphans: Vec<TaskId>,
     /// Transfers that the host was sending when it went down.
-    pub(super) stalled: Vec<Key<Transfer>>,
+    pub(super) stalled: Vec<TransferKey>,
 }
 
 impl HostState {

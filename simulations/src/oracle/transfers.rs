@@ -1,20 +1,20 @@
 //! The transfers in progress: their ends, their flows on the links, and the leases that wait for them.
 
-use super::lease::Lease;
 use super::replicas::{Replica, Replicas};
-use super::slab::{Key, Slab};
 use super::state::OracleEvent;
+use super::{LeaseKey, TransferKey};
 use crate::kernel::{EventId, EventQueue, SimDuration, SimTime};
 use crate::network::{FairShare, FlowId, Model, Topology};
 use crate::platform::{HostId, Hosts};
 use crate::simulation::{DataModel, Setup};
 use crate::workload::{ObjectId, TaskId};
+use slab::Slab;
 
 /// Reason for a transfer.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Receiver {
     /// A lease waits for an input.
-    Lease(Key<Lease>),
+    Lease(LeaseKey),
     /// A user waits for a result.
     User,
     /// A task that is planned on the host will read the object.
@@ -34,7 +34,7 @@ pub(super) struct Transfer {
     outgoing_at: usize,
     /// Time at which this source was chosen.
     pub(super) started: SimTime,
-    pub(super) waiters: Vec<Key<Lease>>,
+    pub(super) waiters: Vec<LeaseKey>,
     /// True if the transfer sends a result to its user.
     pub(super) is_result: bool,
     /// First task for which the object was sent early.
@@ -53,13 +53,13 @@ impl Transfer {
 /// All transfers, indexed by their hosts and flows.
 pub(super) struct Transfers {
     all: Slab<Transfer>,
-    incoming: Vec<Vec<Key<Transfer>>>,
-    outgoing: Vec<Vec<Key<Transfer>>>,
+    incoming: Vec<Vec<TransferKey>>,
+    outgoing: Vec<Vec<TransferKey>>,
     /// True if hosts keep what they fetch, so that leases share transfers.
     has_replicas: bool,
     fair: Option<FairShare>,
     /// Transfer of each flow.
-    flows: Vec<Option<Key<Transfer>>>,
+    flows: Vec<Option<TransferKey>>,
     changes: Vec<(FlowId, SimTime)>,
     started: u64,
 }
@@ -78,15 +78,15 @@ impl Transfers {
         }
     }
 
-    pub(super) fn get(&self, key: Key<Transfer>) -> Option<&Transfer> {
+    pub(super) fn get(&self, key: TransferKey) -> Option<&Transfer> {
         self.all.get(key)
     }
 
-    pub(super) fn incoming(&self, host: HostId) -> &[Key<Transfer>] {
+    pub(super) fn incoming(&self, host: HostId) -> &[TransferKey] {
         &self.incoming[host.index()]
     }
 
-    pub(super) fn outgoing(&self, host: HostId) -> &[Key<Transfer>] {
+    pub(super) fn outgoing(&self, host: HostId) -> &[TransferKey] {
         &self.outgoing[host.index()]
     }
 
@@ -102,7 +102,7 @@ impl Transfers {
         (object, bytes): (ObjectId, u64),
         to: HostId,
         receiver: Receiver,
-    ) -> Option<Key<Transfer>> {
+    ) -> Option<TransferKey> {
         if self.has_replicas
             && let Some(Replica::Incoming(key)) = replicas.get(to, object)
         {
@@ -132,7 +132,7 @@ impl Transfers {
     }
 
     /// Adds a reason to a transfer.
-    pub(super) fn join(&mut self, key: Key<Transfer>, receiver: Receiver) {
+    pub(super) fn join(&mut self, key: TransferKey, receiver: Receiver) {
         let Some(transfer) = self.all.get_mut(key) else { return };
         match receiver {
             Receiver::Lease(lease) => transfer.waiters.push(lease),
@@ -145,7 +145,7 @@ impl Transfers {
     pub(super) fn start(
         &mut self,
         queue: &mut EventQueue<OracleEvent>,
-        key: Key<Transfer>,
+        key: TransferKey,
         from: HostId,
         topology: &Topology,
         hosts: &Hosts,
@@ -172,7 +172,7 @@ impl Transfers {
     /// Sets the event that a transfer waits for, and returns the transfer.
     pub(super) fn set_event(
         &mut self,
-        key: Key<Transfer>,
+        key: TransferKey,
         event: Option<EventId>,
     ) -> Option<&Transfer> {
         let transfer = self.all.get_mut(key)?;
@@ -184,7 +184,7 @@ impl Transfers {
     pub(super) fn start_flow(
         &mut self,
         now: SimTime,
-        key: Key<Transfer>,
+        key: TransferKey,
         topology: &Topology,
         hosts: &Hosts,
     ) {
@@ -221,7 +221,7 @@ impl Transfers {
 
     /// Returns whether the source went down, so that the transfer neither moves nor waits for an
     /// event.
-    pub(super) fn is_stalled(&self, key: Key<Transfer>) -> bool {
+    pub(super) fn is_stalled(&self, key: TransferKey) -> bool {
         self.all.get(key).is_some_and(|t| t.from.is_none() && t.event.is_none())
     }
 
@@ -239,7 +239,7 @@ impl Transfers {
     }
 
     /// Stops a transfer without removing it.
-    pub(super) fn stop(&mut self, queue: &mut EventQueue<OracleEvent>, key: Key<Transfer>) {
+    pub(super) fn stop(&mut self, queue: &mut EventQueue<OracleEvent>, key: TransferKey) {
         let now = queue.now();
         let Some(transfer) = self.all.get_mut(key) else { return };
         if let Some(event) = transfer.event.take() {
@@ -259,12 +259,8 @@ impl Transfers {
     }
 
     /// Removes a stopped transfer.
-    pub(super) fn remove(
-        &mut self,
-        replicas: &mut Replicas,
-        key: Key<Transfer>,
-    ) -> Option<Transfer> {
-        let transfer = self.all.remove(key)?;
+    pub(super) fn remove(&mut self, replicas: &mut Replicas, key: TransferKey) -> Option<Transfer> {
+        let transfer = self.all.try_remove(key)?;
         let incoming = &mut self.incoming[transfer.to.index()];
         let moved = remove(incoming, transfer.incoming_at, key);
         if let Some(moved) = moved.and_then(|key| self.all.get_mut(key)) {
@@ -282,7 +278,7 @@ impl Transfers {
         &mut self,
         queue: &mut EventQueue<OracleEvent>,
         replicas: &mut Replicas,
-        lease: Key<Lease>,
+        lease: LeaseKey,
         host: HostId,
     ) {
         for at in (0..self.incoming[host.index()].len()).rev() {
@@ -299,7 +295,7 @@ impl Transfers {
 }
 
 /// Removes a transfer from its position in a list, and returns the one that has moved there.
-fn remove(list: &mut Vec<Key<Transfer>>, at: usize, key: Key<Transfer>) -> Option<Key<Transfer>> {
+fn remove(list: &mut Vec<TransferKey>, at: usize, key: TransferKey) -> Option<TransferKey> {
     let removed = list.swap_remove(at);
     debug_assert!(removed == key, "a transfer knows its position");
     list.get(at).copied()

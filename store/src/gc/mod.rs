@@ -22,7 +22,7 @@ pub(crate) mod quota;
 pub(crate) mod reachability;
 pub(crate) mod session;
 pub(crate) mod tree_size;
-pub(crate) mod worth;
+mod worth;
 
 pub use eviction::{GcOptions, GcReport, QUOTA_BYTES_DEFAULT};
 pub use quota::RELEASE_TIMEOUT;

@@ -9,7 +9,6 @@ use mesh_protocol::name::Digest;
 use mesh_protocol::thunk::Reduction;
 
 use crate::Store;
-use crate::blob::table::{Key, Table};
 use crate::store::error::StoreError;
 
 /// Rate at which an object that costs no run comes back, in bytes per microsecond.
@@ -18,9 +17,6 @@ const RELOAD_RATE: u64 = 100;
 /// Maximum factor. A result that is unused for a month then goes before what was used yesterday.
 const FACTOR_MAX: u64 = 30;
 
-/// Factors of the outputs of results that are not in the memo.
-pub(crate) type WorthTable = Table<1>;
-
 /// Returns the factor of a result. The square root keeps the last use decisive among similar results.
 fn factor(reduction: &Reduction) -> u8 {
     let bytes = reduction.values().fold(1_u64, |sum, it| sum.saturating_add(it.digest().length));
@@ -28,37 +24,30 @@ fn factor(reduction: &Reduction) -> u8 {
     ratio.isqrt().clamp(1, FACTOR_MAX) as u8
 }
 
-fn key(object: &Digest) -> Key<'_> {
-    let [first, second, ..] = object.sha256;
-    Key { bucket: u16::from_le_bytes([first, second]), subject: &object.sha256, version: &[] }
-}
-
 fn packed(object: Digest, factor: u8) -> u64 {
     u64::from_be_bytes(std::array::from_fn(|at| if at < 7 { object.sha256[at] } else { factor }))
 }
 
 /// The factors of all outputs.
-pub(super) struct Worth<'a> {
+pub(super) struct Worth {
     /// Seven bytes of the hash of an output and its factor, sorted.
     of_memo: Vec<u64>,
-    of_others: Option<&'a WorthTable>,
     now: SystemTime,
 }
 
-impl Worth<'_> {
+impl Worth {
     /// Returns the time at which an object counts as last used.
     pub(super) fn last_use(&self, object: Option<Digest>, used: SystemTime) -> SystemTime {
         // Nearly every result has the empty object, whose removal frees nothing.
         if object.is_some_and(|it| it.length == 0) {
             return self.now;
         }
-        let noted = |object| Some(self.of_others?.get(&key(&object))?[0]);
         let highest = |object| {
             let bound = packed(object, u8::MAX);
             let found = *self.of_memo[..self.of_memo.partition_point(|it| *it <= bound)].last()?;
             (found >> 8 == bound >> 8).then_some(found as u8)
         };
-        let factor = object.and_then(|it| highest(it).or_else(|| noted(it)));
+        let factor = object.and_then(highest);
         match (factor, self.now.duration_since(used)) {
             (Some(factor @ 2..), Ok(idle)) => self.now - idle / factor.into(),
             _ => used,
@@ -67,15 +56,7 @@ impl Worth<'_> {
 }
 
 impl Store {
-    /// Notes what the outputs of a result have cost, although the result does not enter the memo.
-    pub fn note_worth(&self, reduction: &Reduction) {
-        let factor = factor(reduction);
-        for output in reduction.values().filter(|it| factor > 1 && it.digest().length > 0) {
-            self.inner().worth.set(&key(&output.digest()), &[factor]);
-        }
-    }
-
-    pub(super) fn worth(&self) -> Result<Worth<'_>, StoreError> {
+    pub(super) fn worth(&self) -> Result<Worth, StoreError> {
         let mut of_memo = Vec::new();
         let mut add = |result: &Reduction| {
             let factor = factor(result);
@@ -88,8 +69,7 @@ impl Store {
             next = self.copies().read_page(first, |_| true, |it| add(&it.reduction))?;
         }
         of_memo.sort_unstable();
-        let of_others = Some(&self.inner().worth).filter(|table| table.path().exists());
-        Ok(Worth { of_memo, of_others, now: SystemTime::now() })
+        Ok(Worth { of_memo, now: SystemTime::now() })
     }
 }
 
@@ -112,29 +92,24 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let open = || Store::open(StoreOptions::new(home.path())).unwrap();
         let store = open();
-        // Days since the last use, CPU time in milliseconds, and true for a copy.
-        let results = [(5, 900, false), (5, 900, true), (1, 0, false), (99, 900, false)];
-        let objects =
-            Vec::from_iter(results.iter().zip(0..).map(|((days, ms, is_copy), number)| {
-                let object = store.put_bytes(&[number; BYTES]).unwrap();
-                let reduction = Reduction {
-                    thunk: ThunkName::of(&[number]),
-                    outputs: [].into(),
-                    stdout: ValueName(object),
-                    stderr: ValueName(object),
-                    usage: Usage { cpu_time: Span::from_ms(*ms), ..Usage::default() },
-                    executor: Reduction::LOCAL.to_owned(),
-                    finished_at_s: 0,
-                };
-                if *is_copy {
-                    store.note_worth(&reduction)
-                } else {
-                    store.record(&reduction).unwrap()
-                }
-                let used = SystemTime::now() - Duration::from_secs(days * 24 * 60 * 60);
-                sys::set_access_time(&store.inner().layout.blob(object), used).unwrap();
-                object
-            }));
+        // Days since the last use, and CPU time in milliseconds.
+        let results = [(5, 900), (5, 900), (1, 0), (99, 900)];
+        let objects = Vec::from_iter(results.iter().zip(0..).map(|((days, ms), number)| {
+            let object = store.put_bytes(&[number; BYTES]).unwrap();
+            let reduction = Reduction {
+                thunk: ThunkName::of(&[number]),
+                outputs: [].into(),
+                stdout: ValueName(object),
+                stderr: ValueName(object),
+                usage: Usage { cpu_time: Span::from_ms(*ms), ..Usage::default() },
+                executor: Reduction::LOCAL.to_owned(),
+                finished_at_s: 0,
+            };
+            store.record(&reduction).unwrap();
+            let used = SystemTime::now() - Duration::from_secs(days * 24 * 60 * 60);
+            sys::set_access_time(&store.inner().layout.blob(object), used).unwrap();
+            object
+        }));
         drop(store);
         let store = open();
         store.gc(&GcOptions { quota_bytes: 2 * BYTES as u64 + 8192, dry_run: false }).unwrap();

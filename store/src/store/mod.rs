@@ -28,7 +28,6 @@ use crate::durability::recovery;
 use crate::gc::quota::{self, Growth};
 use crate::gc::reachability::CompleteTrees;
 use crate::gc::session::StoreSession;
-use crate::gc::worth::WorthTable;
 use crate::memo::Memo;
 use crate::memo::log::record::Kind;
 use crate::memo::recorded::Recorded;
@@ -48,7 +47,6 @@ pub(crate) struct StoreInner {
     pub(crate) memo: Arc<Memo>,
     pub(crate) recorded: Recorded,
     privacy: Privacy,
-    pub(crate) worth: WorthTable,
     pub(crate) committer: Arc<Committer>,
     pub(crate) complete_trees: CompleteTrees,
     pub(crate) notices: Arc<Notices>,
@@ -101,7 +99,6 @@ impl Store {
         Ok(Self(Arc::new(StoreInner {
             recorded: Recorded::open(&layout),
             privacy: Privacy::of_store(layout.root()),
-            worth: WorthTable::at(layout.path("worth")),
             layout,
             blobs,
             memo,
