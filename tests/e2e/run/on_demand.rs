@@ -100,8 +100,9 @@ fn a_private_file_in_a_closed_directory_is_not_released_by_a_script_that_mention
         for it in work/.env .env work/closed/link closed/link work/link; do ln -s $PWD/open/file $it; done";
     shell(place.path(), lines);
     let private = "closed/file ../closed/file ../closed/inner/file ../closed/inner/* ../.ssh/file \
-                   .env ../.env closed/link ../closed/link";
+                   closed/link ../closed/link";
     let private = private.split(' ').map(|it| (it, "which mesh does not send"));
+    let private = private.chain([".env", "../.env"].map(|it| (it, ".env is private")));
     for (path, said) in private.chain(["../open/file", "link"].map(|it| (it, "run by n1"))) {
         let (work, line) = (place.path().join("work"), format!("cat {path} | wc -c"));
         let done = finished(elsewhere(members.home(0), &work, &[], &line).output().unwrap());
