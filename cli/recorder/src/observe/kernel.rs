@@ -17,6 +17,9 @@ const PRINTING: [&str; 5] = ["free", "lscpu", "lsmem", "numactl", "sysctl"];
 /// Texts in programs that contain their runtime: that of Rust, Go, glibc or an allocator.
 const RUNTIMES: [&str; 5] = ["/rustc/", "Go buildinf", "GLIBC_TUNABLES", "<jemalloc>", "mimalloc:"];
 
+/// Module of mesh that lists such paths, and reads none. It need not be installed.
+const OWN_TABLE: &str = "mesh/_lookups.py";
+
 /// Maximum size of a searched file. Larger ones are data, or contain a runtime.
 const SEARCHED_BYTES_MAX: u64 = 1 << 20;
 
@@ -44,7 +47,8 @@ impl KernelFiles {
     /// Returns a file that the command has missed, and that its words or one of its files name.
     pub(super) fn lacking<'a>(&mut self, used: impl Iterator<Item = &'a Path>) -> Option<PathBuf> {
         self.missed.first()?;
-        let own = used.filter(|it| !is_installed(it) && !is_library(it));
+        let own =
+            used.filter(|it| !is_installed(it) && !is_library(it) && !it.ends_with(OWN_TABLE));
         for bytes in own.filter_map(|it| files::read(it, SEARCHED_BYTES_MAX).ok()) {
             let has = |text: &&str| find(&bytes, text.as_bytes()).is_some();
             if !(bytes.starts_with(b"\x7fELF") && RUNTIMES.iter().any(has)) {
