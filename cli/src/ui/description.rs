@@ -38,7 +38,8 @@ pub(crate) fn command_line(words: impl Iterator<Item = impl AsRef<str>>) -> Stri
         } else if is_alone || !short.is_empty() && !short.contains(char::is_whitespace) {
             line += &short;
         } else {
-            line += &format!("'{}'", short.replace('\'', r"'\''"));
+            // An escaped quote inside a secret would hide that from the redaction.
+            line.extend(["'", &short, "'"]);
         }
     }
     printable(&line)

@@ -118,3 +118,11 @@ fn the_end_of_a_log_of_release_0_2_is_read() {
     end.as_object().unwrap().iter().for_each(|(key, value)| assert_eq!(read["end"][key], *value));
     assert!(read["end"]["saved_ms"].is_null());
 }
+
+#[test]
+fn a_secret_with_a_quote_is_found_in_a_quoted_word() {
+    let redaction =
+        Redaction::of([("PASSWORD".to_owned(), "it's-9f3k2x7q".to_owned())].into_iter());
+    let line = crate::ui::command_line(["sh", "-c", "login it's-9f3k2x7q"].iter());
+    assert_eq!(redaction.apply(&line), "sh -c 'login $PASSWORD'");
+}
