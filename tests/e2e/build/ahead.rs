@@ -59,6 +59,31 @@ fn a_build_resumes_after_a_slow_generator() {
 }
 
 #[test]
+fn no_placeholder_appears_where_other_programs_would_not_wait_for_it() {
+    // As NFS does.
+    let refusal = "#define _GNU_SOURCE\n#include <errno.h>\n#include <sys/syscall.h>\n#include <unistd.h>\n\
+        int fcntl(int fd, int command, long it) {\n\
+            return command == 1024 ? errno = EINVAL, -1 : syscall(SYS_fcntl, fd, command, it); }";
+    let project = project_of("a.o b.o", "cc -c $<");
+    let library = project.outside().join("no-leases.so");
+    std::fs::write(library.with_extension("c"), refusal).unwrap();
+    project.edit(&format!(
+        "cc -shared -fPIC -o {0} {1}",
+        library.display(),
+        library.with_extension("c").display()
+    ));
+    let mesh = MeshHome::new();
+    let mut command = project.ready(With::Lazy(&mesh), "make");
+    let done = mesh_tests::finished(command.env("LD_PRELOAD", library).output().unwrap());
+    let built = project.built(With::Lazy(&mesh), done).ok();
+    assert!(
+        built.report().json["ahead"].to_string().contains("without leases"),
+        "{:?}",
+        built.report().json
+    );
+}
+
+#[test]
 fn cmake_passes_through_a_chain_of_libraries() {
     let lists = "cmake_minimum_required(VERSION 3.16)\nproject(p C)\n\
         add_library(a STATIC a.c)\nset_target_properties(a PROPERTIES POSITION_INDEPENDENT_CODE ON)\n\

@@ -102,6 +102,7 @@ impl FileCopy {
             PlannedOutput { path: path.clone(), ..planned.clone() },
         )?;
         let transaction = pass.transaction.as_ref().filter(|it| it.undo.covers(&path))?;
+        pass.files.placeholders.can_guard(&path).then_some(())?;
         let _writing = pass.writing().ok()?;
         let from = Path::new(&format!("/proc/{pid}/cwd")).join(&self.source);
         let copier = pass.context.flows.lock().of_process(pid);

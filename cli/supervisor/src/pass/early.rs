@@ -29,7 +29,10 @@ impl Answerer<'_> {
                     Listener::Status => !self.is_pending(&step.description),
                     Listener::Output => true,
                 };
-                !is_needed && !is_timed(origin.pid) && self.can_repeat_output()
+                !is_needed
+                    && !is_timed(origin.pid)
+                    && self.can_repeat_output()
+                    && self.can_guard(step)
             }
         };
         // A step without files prints what its caller wants to know.
@@ -47,6 +50,15 @@ impl Answerer<'_> {
     fn can_undo(&self, step: &Step) -> bool {
         let undo = self.pass.transaction.as_ref().map(|transaction| &transaction.undo);
         undo.is_some_and(|undo| step.outputs.iter().all(|output| undo.covers(&output.path)))
+    }
+
+    /// Returns true if other programs would wait for the outputs of a step. Otherwise, no further call is answered early.
+    fn can_guard(&self, step: &Step) -> bool {
+        let can = step.outputs.iter().all(|it| self.pass.files.placeholders.can_guard(&it.path));
+        if !can {
+            self.pass.stop_early_answers("the build writes to a file system without leases");
+        }
+        can
     }
 
     fn is_pending(&self, description: &str) -> bool {

@@ -136,13 +136,23 @@ pub(crate) struct Placeholders {
     journal: Option<Arc<Journal>>,
     undo: Option<Arc<UndoLog>>,
     keeps_outsiders_waiting: bool,
+    /// True for each device whose file system has leases.
+    has_leases: Mutex<BTreeMap<u64, bool>>,
 }
 
 impl Placeholders {
     /// Creates an empty table. Without a journal, unfilled placeholders stay when the build ends.
     pub(crate) fn new(journal: Option<Arc<Journal>>) -> Self {
-        let (table, count, programs) = Default::default();
-        Self { table, count, programs, journal, undo: None, keeps_outsiders_waiting: false }
+        let (table, count, programs, has_leases) = Default::default();
+        Self {
+            table,
+            count,
+            programs,
+            has_leases,
+            journal,
+            undo: None,
+            keeps_outsiders_waiting: false,
+        }
     }
 
     /// Lets programs outside of the build [wait for the real files](outsiders). That needs calls of [`Self::attend`].

@@ -6,9 +6,11 @@
 //! The kernel ends a wait after `lease-break-time`. The placeholder loses its text before that, and when its step is
 //! given up. The reader then gets an empty file, as from a tool that has only just created its output.
 
+use std::collections::btree_map::Entry;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
@@ -46,6 +48,20 @@ impl Gate {
 }
 
 impl Placeholders {
+    /// Returns false if other programs would not wait for a placeholder at this path, as on NFS.
+    pub(crate) fn can_guard(&self, path: &Path) -> bool {
+        let directory = path.parent().unwrap_or(path);
+        // The call itself shows what is wrong with a directory that takes no file.
+        let Ok(found) = directory.metadata() else { return true };
+        let mut devices = self.has_leases.lock();
+        if let Entry::Vacant(unknown) = devices.entry(found.dev())
+            && let Ok(file) = tempfile::tempfile_in(directory)
+        {
+            unknown.insert(undo::Lease::take(&file).is_some());
+        }
+        devices.get(&found.dev()) != Some(&false)
+    }
+
     /// Deals with the programs that have tried to open a placeholder.
     pub(crate) fn attend(&self, now: Instant) {
         let all = Vec::from_iter(self.table.lock().values().cloned());
