@@ -92,3 +92,30 @@ fn commands_on_a_worker_have_different_process_numbers() {
     let line = "seq 24 | mesh xargs --remote-only 'echo $$ # {}' | sort -u | wc -l";
     assert_eq!(shell(&project, members.home(0), line).ok(), "24");
 }
+
+#[test]
+fn a_step_that_meets_a_limit_on_processes_around_mesh_has_no_result() {
+    let Some(user) = MeshHome::ordinary() else { return };
+    let hierarchy = ["/sys/fs/cgroup/pids", "/sys/fs/cgroup"].map(std::path::Path::new);
+    let group = hierarchy.iter().find_map(|it| tempfile::tempdir_in(it).ok());
+    let Some(group) = group.filter(|it| fs::write(it.path().join("pids.max"), "100").is_ok())
+    else {
+        return mesh_tests::skip::unable("no control group limits processes");
+    };
+    let source = "#include <stdio.h>\n#include <unistd.h>\n\
+        int main() { int n = 0, pid; while (n < 200 && (pid = fork()) >= 0) pid ? n++ : pause(); printf(\"%d\", n); }";
+    fs::write(user.home().join("forks.c"), source).unwrap();
+    let line = format!(
+        "cc forks.c -o forks && echo $$ > {}/cgroup.procs &&
+         exec setpriv --reuid 65534 --regid 65534 --clear-groups ./mesh run --sandbox --repeatable -- ./forks",
+        group.path().display()
+    );
+    let mut shell = std::process::Command::new("sh");
+    let shell = shell.args(["-c", &line]).current_dir(user.home()).envs(user.variables());
+    let done = finished(shell.output().unwrap());
+    wait_until("the group is empty", || fs::remove_dir(group.path()).is_ok());
+    assert!(
+        done.code != Some(0) && done.stderr.contains("processes of its control group"),
+        "{done:?}"
+    );
+}

@@ -153,7 +153,11 @@ fn a_command_gets_the_true_values_of_the_kernel() {
     members.home(0).ok(["pause"]);
     let place =
         Place::with(&[("asks.sh", "cd /; test -e /proc/sys/kernel/pid_max && echo 1 || echo 0")]);
+    // It has a runtime that reads other such files.
+    let source = r#"fn main() { println!("{:?}", std::fs::read("/proc/sys/kernel/ostype").ok()) }"#;
+    place.shell(&format!("echo '{source}' > asks.rs; rustc asks.rs"));
     for line in [
+        "./asks",
         "sh asks.sh",
         "cat /sys/devices/system/cpu/possible; :",
         "grep -c proc /proc/filesystems; :",
@@ -163,6 +167,21 @@ fn a_command_gets_the_true_values_of_the_kernel() {
             place.mesh(members.home(0), &[], &["run", "--remote-only", "--", "sh", "-c", line]);
         assert_eq!(done.stdout, finished(plain).stdout, "{line}");
     }
+}
+
+#[test]
+fn a_command_that_runs_out_of_descriptors_on_a_worker_has_no_result_there() {
+    let members = TestMesh::on_loopback(2);
+    members.home(0).ok(["pause"]);
+    let source = "#include <fcntl.h>\n#include <stdio.h>\n\
+        int main() { int n = 0; while (n < 2000 && open(\"many.c\", 0) >= 0) n++; printf(\"%d\", n); }";
+    let place = Place::with(&[("many.c", source)]);
+    place.shell("cc many.c -o many");
+    let mut command = Command::new("prlimit");
+    command.args(["--nofile=4000:"]).arg(mesh_tests::binary()).envs(members.home(0).variables());
+    let command = command.args(["run", "--remote-only", "--", "./many"]).current_dir(&place.0);
+    let done = finished(command.output().unwrap());
+    assert!(done.stdout == "2000" && done.stderr.contains("open files"), "{done:?}");
 }
 
 #[test]

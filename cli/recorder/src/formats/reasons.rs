@@ -64,6 +64,7 @@ const UNCACHEABLE: &[Variant<Uncacheable>] = &[
     |it| SandboxLimit::InodeDetails(it.into()).into(),
     |it| SandboxLimit::NeedsRoot(it.into()).into(),
     |_| SandboxLimit::Owner.into(),
+    |_| SandboxLimit::OpenFiles.into(),
     |_| SandboxLimit::OldListingCall.into(),
     |it| SandboxLimit::UnknownOrder(it.into()).into(),
     |it| SandboxLimit::UnusualFile(it.into()).into(),

@@ -214,6 +214,9 @@ pub enum SandboxLimit {
     /// A sandbox has only one user.
     #[error("it changed an owner, or extended attributes")]
     Owner,
+    /// The requester may allow more.
+    #[error("it reached the limit on open files of its sandbox")]
+    OpenFiles,
     /// The recorder answers only getdents64(2).
     #[error("it listed a directory with getdents(2)")]
     OldListingCall,

@@ -17,11 +17,27 @@ const PRINTING: [&str; 5] = ["free", "lscpu", "lsmem", "numactl", "sysctl"];
 /// Texts in programs that contain their runtime: that of Rust, Go, glibc or an allocator.
 const RUNTIMES: [&str; 5] = ["/rustc/", "Go buildinf", "GLIBC_TUNABLES", "<jemalloc>", "mimalloc:"];
 
+/// Beginnings of the paths that these runtimes read. A program that reads one itself looks like its runtime.
+const OF_RUNTIMES: [&str; 9] = [
+    "/proc/filesystems",
+    "/proc/stat",
+    "/proc/sys/net/core/somaxconn",
+    "/proc/sys/vm/overcommit_memory",
+    "/sys/devices/system/cpu/online",
+    "/sys/devices/system/cpu/possible",
+    "/sys/devices/system/node",
+    "/sys/fs/cgroup",
+    "/sys/kernel/mm/transparent_hugepage",
+];
+
 /// Module of mesh that lists such paths, and reads none. It need not be installed.
 const OWN_TABLE: &str = "mesh/_lookups.py";
 
 /// Maximum size of a searched file. Larger ones are data, or contain a runtime.
 const SEARCHED_BYTES_MAX: u64 = 1 << 20;
+
+/// The same if a missed file is none of a runtime.
+const PROGRAM_BYTES_MAX: u64 = 256 << 20;
 
 /// The files of the kernel that one command has missed, and the beginnings of paths that it has named.
 #[derive(Default)]
@@ -49,10 +65,21 @@ impl KernelFiles {
         self.missed.first()?;
         let own =
             used.filter(|it| !is_installed(it) && !is_library(it) && !it.ends_with(OWN_TABLE));
-        for bytes in own.filter_map(|it| files::read(it, SEARCHED_BYTES_MAX).ok()) {
-            let has = |text: &&str| find(&bytes, text.as_bytes()).is_some();
-            if !(bytes.starts_with(b"\x7fELF") && RUNTIMES.iter().any(has)) {
+        let is_rare = |path: &&PathBuf| {
+            !OF_RUNTIMES.iter().any(|it| path.starts_with(it) || Path::new(it).starts_with(path))
+        };
+        let rare = Vec::from_iter(self.missed.iter().filter(is_rare));
+        let bytes_max = if rare.is_empty() { SEARCHED_BYTES_MAX } else { PROGRAM_BYTES_MAX };
+        for bytes in own.filter_map(|it| files::read(it, bytes_max).ok()) {
+            let has = |text: &[u8]| find(&bytes, text).is_some();
+            if !(bytes.starts_with(b"\x7fELF") && RUNTIMES.iter().any(|it| has(it.as_bytes()))) {
                 self.named.extend(paths_in(&bytes));
+                continue;
+            }
+            // Its texts have no ends, and it may put the path together.
+            let start = |path: &Path| PathBuf::from_iter(path.iter().take(4)).into_os_string();
+            if let Some(path) = rare.iter().find(|it| has(start(it).as_encoded_bytes())) {
+                return Some(path.to_path_buf());
             }
         }
         let is_named = |it: &&PathBuf| {

@@ -327,6 +327,7 @@ fn listen(
     file_systems: &File,
 ) {
     let mut listings = Listings::default();
+    let last_descriptor = getrlimit(Resource::Nofile).current.map_or(0, |limit| limit - 1);
     while let Ok(Some(notification)) = listener.next(|_| true) {
         let Notification { pid, ref call, .. } = notification;
         if let Some(supplier) = trace.files.supplier_mut() {
@@ -358,6 +359,12 @@ fn listen(
                 }
             }
             call => trace.call(pid, call),
+        }
+        // The kernel hands out the lowest free number, so the call may fail where the requester's limit allows it.
+        if matches!(call, SystemCall::Open { .. })
+            && Path::new(&format!("/proc/{pid}/fd/{last_descriptor}")).is_symlink()
+        {
+            trace.files.forbid_reuse(SandboxLimit::OpenFiles);
         }
         trace.note_interruption(listener.take_interruption());
         if let Some(program) = trace.nondeterminism.key_maker().filter(|_| !is_test) {

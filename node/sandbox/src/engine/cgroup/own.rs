@@ -91,6 +91,30 @@ fn least_limit(kind: Kind, own: &Path) -> Option<u64> {
     groups.filter_map(|group| fs::read_to_string(group.join(file)).ok()?.trim().parse().ok()).min()
 }
 
+/// Returns a count that grows when a limit of a unit, a container or a batch job makes a `fork` fail. The group of a job
+/// does not always show that: since Linux 6.11, the event belongs to the group that has the limit.
+pub(in crate::engine) fn refused_processes() -> u64 {
+    static FILES: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
+        let mut files = Vec::new();
+        let has_limit = |group: &&Path| {
+            fs::read_to_string(group.join("pids.max")).is_ok_and(|it| it.trim() != "max")
+        };
+        for (_, own) in groups() {
+            let mut limited = Vec::from_iter(own.ancestors().filter(has_limit));
+            limited.extend(limited.first().map(|_| &*own));
+            files.extend(limited.into_iter().filter_map(|group| {
+                // The second also counts the limits of other programs below.
+                let names = ["pids.events.local", "pids.events"];
+                names.into_iter().map(|it| group.join(it)).find(|it| it.exists())
+            }));
+        }
+        files
+    });
+    let count =
+        |file| fs::read_to_string(file).ok()?.strip_prefix("max ")?.trim().parse::<u64>().ok();
+    FILES.iter().filter_map(count).sum()
+}
+
 /// Returns the group below which launchers have their directories: `own`, unless that is the leaf of a group that
 /// mesh may arrange.
 pub(super) fn parent_of_launchers(kind: Kind, own: &Path) -> &Path {

@@ -21,6 +21,7 @@ use rustix::io::Errno;
 use rustix::process::Signal;
 
 use self::stream::Stream;
+use super::cgroup::own::refused_processes;
 use super::guests::GuestJob;
 use super::ipc::{self, OomCause, Order, ProgramExit, SandboxEvent, StepError};
 use crate::early::{self, Note};
@@ -169,6 +170,7 @@ impl Running {
         cancelled: &OwnedFd,
         start: Instant,
     ) -> Result<Outcome, EngineError> {
+        let refused = refused_processes();
         // A send fails only if init has ended. Its earlier messages then give the reason.
         let _ = match std::mem::take(&mut self.is_resting) {
             true => ipc::send(&self.socket, &Order::Thaw, &[]),
@@ -201,6 +203,11 @@ impl Running {
                 self.follow_owner();
             }
             self.enforce_deadline();
+        }
+        if let Some((exit, _)) =
+            self.program_exit.as_mut().filter(|_| refused_processes() != refused)
+        {
+            exit.limit.get_or_insert_with(|| "the processes of its control group".to_owned());
         }
         if self.is_resting {
             self.guest = None;
