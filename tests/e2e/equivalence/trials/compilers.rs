@@ -202,6 +202,10 @@ trials! {
          mkdir -p y; cp fast y/specs; cp fast opt; touch flag; done\n\
          LIBRARY_PATH=$$PWD/y gcc -c f.c; LIBRARY_PATH=y gcc -c m.c")
         .file("fast", "*cc1:\n+ -O2\n\n").except(&[Watched]);
+    specs_that_test_a_file_for_the_linker: files(
+        "rm -f flag; echo \"*link:\\n+ %:if-exists-then-else($$PWD/flag -s -x)\" > test; gcc -c m.c f.c\n\
+         for i in 1 2; do gcc -specs=$$PWD/test m.o f.o -o p$$i; touch flag; done")
+        .except(&[Watched]);
     another_compiler_proper: Trial::makefile("
 m.o: m.c variant
     mkdir -p sdk/bin; test -e sdk/bin/gcc || { cat `command -v gcc` > sdk/bin/gcc; chmod +x sdk/bin/gcc; }

@@ -16,6 +16,9 @@ use crate::toolchain::probe::{self, ToolBinary};
 /// Parts of the names of specs that concern only the linker. The driver shows their effect with `-###`.
 const LINK_SPECS: &[&str] = &["link", "lib", "startfile", "endfile"];
 
+/// Beginning of the functions that test for a file.
+const TEST: &str = "%:if-exists";
+
 fn unmodelled_specs(path: &str) -> FrontendError {
     LocalReason::Option(format!("-specs={path}")).into()
 }
@@ -53,6 +56,13 @@ pub(super) fn add(
             let text = read(context, path)?;
             if !call.sources.is_empty() || call.link_time {
                 adds_options |= check_compiles(context, compiler, path, &text)?;
+            }
+            if call.mode == Mode::Link && text.contains(TEST) {
+                // The driver shows the outcome of such a test, but not the file.
+                let built_in = context.prober().ask(compiler, &["-dumpspecs"])?;
+                if text.lines().any(|it| it.contains(TEST) && !built_in.stdout.contains(it)) {
+                    return Err(unmodelled_specs(path));
+                }
             }
             new_names.extend(included_in(&text).filter(|name| names.insert(name.clone())));
         }
@@ -100,9 +110,7 @@ fn check_compiles(
     let built_in = context.prober().ask(compiler, &["-dumpspecs"])?;
     let lines = Vec::from_iter(lines_for_compiles(text, &built_in.stdout));
     let is_plain = |line: &&str| {
-        !line.contains("%:if-exists")
-            && !line.contains("%:getenv")
-            && options::are_plain_specs(line)
+        !line.contains(TEST) && !line.contains("%:getenv") && options::are_plain_specs(line)
     };
     match lines.iter().all(is_plain) {
         true => Ok(!lines.is_empty()),
