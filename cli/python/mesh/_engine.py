@@ -25,7 +25,7 @@ from concurrent.futures import Future, wait
 from typing import Any, Deque, Dict, Iterable, List, Optional, Sequence, Set, Tuple
 from collections import deque
 
-from . import _program, _worker, _xargs
+from . import _program, _sources, _worker, _xargs
 from ._chunks import ChunkWriter
 from ._delivery import Delivery
 from ._disclosure import with_advice
@@ -350,6 +350,7 @@ class Engine:
                 group.waiting.append(call)
         for name, items in kept.items():
             notes().note_results(function.key, name, items)
+            _sources.note(function.function, name)
         for call, outcome in found:
             self._settle_result(group, call, outcome)
 
@@ -574,6 +575,7 @@ class Engine:
         # A note would outlast the withdrawal of the result.
         if succeeded and any(keys) and "unconfirmed" not in line:
             notes().note_results(key, name, keys)
+            _sources.note(group.function.function, name)
         staying = []
         for call, outcome, kind in zip(calls, results, kinds):
             if kind == "again":

@@ -22,7 +22,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from . import _program, _worker
+from . import _program, _sources, _worker
 from ._encoding import dumps
 from ._function import Options, TravelFunction
 from ._notes import notes
@@ -87,6 +87,7 @@ def new_chunks(function: TravelFunction, calls: Sequence[Call], slots: int) -> l
         size += len(dumps(call.item.node))
     for keys in ([call.item.key for call in chunk] for chunk in chunks if chunk[0].memo):
         notes().note_results(f"commands {function.key}", hashlib.sha256(b"".join(keys)).hexdigest(), keys)
+        _sources.note(function.function)
     return chunks
 
 
@@ -103,6 +104,7 @@ def _request(function: TravelFunction, calls: Sequence[Call]) -> bytes:
         "items": [item.node for item in items],
         # With these, chunks of equal items are different commands.
         "occurrences": [item.occurrence for item in items],
+        "forgotten": _sources.forgotten(function.function),
     }
     return base64.b64encode(dumps(request)) + b"\n"
 

@@ -51,6 +51,27 @@ def test_recache_replaces_the_results_of_calls(monkeypatch):
     assert results() == second
 
 
+@pytest.mark.parametrize("reads", ["0", "len(open('data').read())"])
+def test_forget_takes_the_file_of_the_calls(tmp_path, reads):
+    (tmp_path / "data").write_text("text")
+    for name in "ab":
+        (tmp_path / f"{name}.py").write_text(
+            "import mesh, time\n"
+            f"def now(item): return item, time.time_ns(), {reads}\n"
+            f"print(list(mesh.map(now, ['{name}{tmp_path.name}'], cache='always')))\n"
+        )
+
+    def results():
+        return [subprocess.check_output([sys.executable, f"{name}.py"], cwd=tmp_path) for name in "ab"]
+
+    first = results()
+    assert results() == first
+    _program.output_of(["forget", str(tmp_path / "a.py")])
+    second = results()
+    assert second[0] != first[0] and second[1] == first[1]
+    assert results() == second
+
+
 def test_results_have_the_order_of_the_items_and_are_remembered():
     first = list(mesh.map(identity, range(100)))
     assert [item for item, _ in first] == list(range(100))

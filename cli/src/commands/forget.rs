@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use mesh_node::control::{self, Request};
 use mesh_node::records::forget_with_users;
-use mesh_protocol::name::{Digest, ObjectName, ThunkName};
+use mesh_protocol::name::{Digest, ObjectName, ThunkName, ValueName};
 use mesh_protocol::records::is_name_of_results;
 use mesh_protocol::wire::copies::RunMark;
 use mesh_recorder::team::ActionCache;
@@ -106,7 +106,22 @@ fn forget_file(store: &Store, file: &Path, meant: &str) -> Result<bool, CliError
         let tests = counted(tests, "test");
         stderr::write_line(format_args!("mesh: forgot the verdicts of {tests} that read {meant}"));
     }
-    Ok(is_made || tests > 0)
+    Ok(forget_calls(store, meant)? || is_made || tests > 0)
+}
+
+/// Forgets the calls that a Python file has made or defined. Returns false if there are none. `_sources.py` has the format.
+fn forget_calls(store: &Store, meant: &str) -> Result<bool, CliError> {
+    let Ok(source) = Path::new(meant).canonicalize() else { return Ok(false) };
+    let name = Digest::of(source.as_os_str().as_encoded_bytes()).hex();
+    let list = home::directory()?.join("python-calls").join(name);
+    let Ok(text) = std::fs::read_to_string(&list) else { return Ok(false) };
+    let contents =
+        text.lines().filter_map(|it| Some(it.parse::<ValueName>().ok()?.digest())).collect();
+    let names = makers_of(store, &contents)?;
+    let made = Made { names, contents, command: None };
+    forget_results(store, made, &format!("the calls of {meant}"))?;
+    std::fs::write(&list, format!("#{:?}\n", SystemTime::now())).map_err(CliError::io(&list))?;
+    Ok(true)
 }
 
 /// Returns the thunks and actions that have one of these objects among their outputs, at any path. Reads the whole memo.
@@ -196,7 +211,7 @@ fn forget_member(meant: &str) -> Result<(), CliError> {
         exit::NOT_FOUND | exit::UNAVAILABLE => {
             let text = format!("{meant} is neither a file that a build has made nor a member");
             CliError::new(error.code(), text).hint(
-                "`mesh peers` lists the members; mesh knows the files of build steps, cached commands and actions, and the inputs of tests",
+                "`mesh peers` lists the members; mesh knows the files of build steps, cached commands and actions, the inputs of tests, and Python files with cached calls",
             )
         }
         _ => error,
