@@ -53,6 +53,7 @@ pub use blob::{Incoming, ObjectCopy, ObjectReader, ReceiveResult};
 pub use build_error::{BuildError, ErrorKind};
 pub use memo::copies::{Builder, Copies};
 pub use memo::topics::Topic;
+pub use memo::trust::Trust;
 pub use memo::withdrawals::{SWEPT_REVOCATIONS, Withdrawals};
 pub use mesh_protocol::limits::SYNC_NAME;
 pub use store::Store;

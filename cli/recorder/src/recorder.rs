@@ -124,6 +124,13 @@ impl Recorder {
         self.team.as_ref()
     }
 
+    /// Returns the [state](mesh_store::Trust::state) of the trust in other members.
+    pub fn trust(&self) -> Digest {
+        self.team
+            .as_ref()
+            .map_or_else(|| self.store.trust().state(&Default::default()), |it| it.trust())
+    }
+
     fn lookup<'a>(
         &'a self,
         command: &'a RecordedCommand,
@@ -325,7 +332,9 @@ impl Recorder {
                 self.manifests.changed_by(&self.store, lookup.keys.whole)
             })?;
             manifest.observed.facts.extend(declarations.has_command.then_some(Fact::Declared));
-            self.manifests.adopt(&self.store, lookup.keys.whole, &mut manifest).ok()?;
+            self.manifests
+                .adopt(&self.store, (lookup.keys.whole, self.trust()), &mut manifest)
+                .ok()?;
             Some((manifest, Source::Team(member)))
         };
         let found = found.map(|manifest| (manifest, Source::Memo)).or_else(of_team);
@@ -362,7 +371,7 @@ impl Recorder {
 
     /// Removes the results of a command that a member has withdrawn, or that may be those of a revoked one.
     fn follow_withdrawal(&self, lookup: &Lookup<'_>) -> Result<(), BuildError> {
-        self.manifests.follow_revocations(&self.store, lookup.keys.whole)?;
+        self.manifests.follow_trust(&self.store, lookup.keys.whole, || self.trust())?;
         let at_s = lookup.shared().map_or(Ok(None), SharedCommand::withdrawn_at)?;
         self.manifests.follow_withdrawal(&self.store, lookup.keys.whole, at_s)
     }

@@ -114,7 +114,7 @@ impl Session {
         parts.node = node;
         parts.commands = options.policy;
         if let Some(ThunkOptions { engine, policy, slots, offload }) = options.thunks {
-            store.accept_unconfirmed(options.audience.accepts_unconfirmed());
+            store.trust().follow(&options.audience);
             parts = DriverParts { policy, slots, is_private: offload.is_none(), ..parts };
             if !parts.is_private {
                 parts.events = parts.events.and(replacing::follower(store.clone(), options.home));

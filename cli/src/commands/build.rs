@@ -260,7 +260,7 @@ fn run_once(
         Err(_) => Ok(()),
     };
     let mut ended = ended?;
-    let has_reused = store.as_ref().is_ok_and(|it| it.has_found_unconfirmed());
+    let has_reused = store.as_ref().is_ok_and(|it| it.trust().has_found_unconfirmed());
     // A single call cannot know if the build around it is about to replace earlier outputs.
     let whole = ended.root.as_deref().filter(|_| options.service.is_none());
     let note = |note: String| console.note(note);

@@ -160,7 +160,9 @@ impl ForceContext {
         if !self.audience.accepts_unconfirmed() {
             return Ok(());
         }
-        tokio::task::block_in_place(|| self.reliance.check(self.store.has_found_unconfirmed()))
+        tokio::task::block_in_place(|| {
+            self.reliance.check(self.store.trust().has_found_unconfirmed())
+        })
     }
 
     /// Describes why an output could not be forced.

@@ -171,7 +171,7 @@ impl Reliance {
         store: &Store,
     ) -> Result<(), CliError> {
         // The node does this only after the build has left, and the next one might be faster.
-        store.withdraw_unconfirmed(|_| true)?;
+        store.trust().withdraw_unconfirmed(|_| true)?;
         let Some(period) = settlement.own.as_ref().and_then(|it| self.period(it)) else {
             return Ok(());
         };

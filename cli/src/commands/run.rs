@@ -85,7 +85,7 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
     let summary = console.account().finish(store, code)?;
     let result = result?;
     // A failure always comes from a trusted member. A withdrawn result is no longer in the memo.
-    let is_unconfirmed = store.accepts_unconfirmed()
+    let is_unconfirmed = store.trust().accepts_unconfirmed()
         && result.run.exit == Exit::Code(0)
         && store.find_recorded(thunk)?.is_none_or(|it| it.unconfirmed_by().is_some());
     let owners = store.owners_of_step(thunk, None);

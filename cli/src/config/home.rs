@@ -103,7 +103,7 @@ pub(crate) fn open_store() -> Result<Store, CliError> {
     files::create_private_directory(&home).map_err(CliError::io(&home))?;
     let options = StoreOptions::new(home.join("store")).quota_bytes(quota_bytes);
     let store = Store::open(options)?;
-    store.accept_unconfirmed_if(|| config::audience().accepts_unconfirmed());
+    store.trust().accept_unconfirmed_if(|| config::audience().accepts_unconfirmed());
     if let Some(notice) = store.notice() {
         stderr::write_line(format_args!("mesh: {notice}"));
     }

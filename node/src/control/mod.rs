@@ -158,7 +158,7 @@ pub enum Request {
     Uploads(SubmissionId),
     /// Have these members keep the results that the memo has under a name.
     ShareResults(ThunkName, Readers),
-    /// Withdraw the results of these runs from all members. At most [`limits::WITHDRAWN_KEPT`].
+    /// Withdraw the results of these runs from all members. At most [`limits::STORED_NAMES`].
     WithdrawResults(Vec<RunMark>),
     /// Hand over the results that only this node has, within this time, because it is about to stop. Returns the
     /// [`CopyCounts`].
@@ -311,13 +311,16 @@ pub fn withdraw(
     store: &Store,
     marks: &[RunMark],
 ) -> Result<Option<String>, StoreError> {
-    let marks = &marks[..marks.len().min(limits::WITHDRAWN_KEPT)];
-    let reason = match ask(home, &Request::WithdrawResults(marks.to_vec())) {
-        Ok(Some(Reply::Done)) => return Ok(None),
-        Ok(Some(Reply::Failed(reason))) => reason,
-        _ => "they learn of it when a node runs here".to_owned(),
-    };
-    store.copies().withdraw(marks).map(|()| Some(reason))
+    let mut reason = None;
+    for some in marks.chunks(limits::STORED_NAMES) {
+        reason = match ask(home, &Request::WithdrawResults(some.to_vec())) {
+            Ok(Some(Reply::Done)) => continue,
+            Ok(Some(Reply::Failed(reason))) => Some(reason),
+            _ => Some("they learn of it when a node runs here".to_owned()),
+        };
+        store.copies().withdraw(some)?;
+    }
+    Ok(reason)
 }
 
 /// Returns the use of the cache by the team; `None` unless a node runs.

@@ -424,8 +424,7 @@ async fn serve_connection(
     let is_last = request == Request::Stop;
     let (is_build, audience) = match &request {
         Request::Build(audience) => {
-            let is_choosy =
-                audience.has_lists() || audience.has_volunteers || audience.builders.is_some();
+            let is_choosy = audience.chooses_builders() || audience.has_volunteers;
             (true, is_choosy.then(|| (**audience).clone()))
         }
         _ => (false, None),

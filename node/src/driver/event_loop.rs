@@ -455,7 +455,7 @@ impl DriverLoop {
         in_place(|| match find_available(&self.store, &self.custody, same_as)? {
             Some(known) => {
                 let mut alias = Reduction { thunk, ..(*known).clone() };
-                if self.store.accepts_unconfirmed() {
+                if self.store.trust().accepts_unconfirmed() {
                     // It is true only if the results that gave the thunk its inputs are.
                     alias.mark_unconfirmed(&[]);
                 }

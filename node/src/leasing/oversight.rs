@@ -421,7 +421,8 @@ impl Overseer {
             TaskResult::Volunteers(VolunteerEvent::Swept { has_succeeded, is_final })
         };
         tasks.spawn_blocking(swept(false), move || {
-            let withdrawn = store.withdraw_unconfirmed(|volunteer| valid.contains(volunteer));
+            let withdrawn =
+                store.trust().withdraw_unconfirmed(|volunteer| valid.contains(volunteer));
             let withdrawn =
                 withdrawn.inspect_err(|error| tracing::error!(%error, "cannot withdraw results"));
             swept(withdrawn.is_ok())

@@ -78,7 +78,7 @@ pub(crate) struct Acceptance {
 impl Acceptance {
     /// Returns the choice of the project, if it excludes any trusted member.
     pub(super) fn lists(&self) -> Option<&Audience> {
-        self.audience.as_deref().filter(|it| it.has_lists() || it.builders.is_some())
+        self.audience.as_deref().filter(|it| it.chooses_builders())
     }
 }
 

@@ -67,6 +67,11 @@ impl Audience {
         self.allowed.is_some() || !self.denied.is_empty()
     }
 
+    /// Returns true if the stored results of some trusted members do not count.
+    pub fn chooses_builders(&self) -> bool {
+        self.has_lists() || self.builders.is_some()
+    }
+
     /// Returns true if the project uses results that no trusted member has computed.
     pub fn accepts_unconfirmed(&self) -> bool {
         self.has_volunteers && !self.confirms_all

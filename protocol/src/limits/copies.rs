@@ -77,5 +77,5 @@ pub const COPY_BYTES_PER_CPU_S: u64 = 25_000_000;
 /// Interval at which a node asks keepers without a summary whether they still have their copies.
 pub const COPIES_RECHECK: Span = Span::from_s(6 * 60 * 60);
 
-/// Number of the latest withdrawals of results that members pass on: 26 kB.
-pub const WITHDRAWN_KEPT: usize = 1024;
+/// Number of the latest withdrawals of results that members pass on: 1.7 MB, or one in every ten minutes of [`COPY_LIFE`].
+pub const WITHDRAWN_KEPT: usize = 65_536;

@@ -13,6 +13,7 @@ mod remote;
 mod sweeping;
 pub(crate) mod tables;
 pub(crate) mod topics;
+pub(crate) mod trust;
 pub(crate) mod withdrawals;
 
 use std::collections::BTreeMap;

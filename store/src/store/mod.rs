@@ -11,7 +11,6 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use mesh_protocol::codec::Message;
@@ -32,6 +31,7 @@ use crate::memo::Memo;
 use crate::memo::log::record::Kind;
 use crate::memo::recorded::Recorded;
 use crate::memo::tables::Table;
+use crate::memo::trust::{Choices, Trust};
 use crate::privacy::Privacy;
 use crate::sys::{self, open_files};
 use crate::{ExportOptions, Notice, ObjectReader, ReceiveResult, StoreError, StoreOptions};
@@ -50,8 +50,7 @@ pub(crate) struct StoreInner {
     pub(crate) committer: Arc<Committer>,
     pub(crate) complete_trees: CompleteTrees,
     pub(crate) notices: Arc<Notices>,
-    accepts_unconfirmed: parking_lot::Mutex<fn() -> bool>,
-    has_found_unconfirmed: AtomicBool,
+    pub(crate) choices: Choices,
     // The last field, because the session must outlive everything above.
     pub(crate) session: StoreSession,
 }
@@ -105,8 +104,7 @@ impl Store {
             committer,
             complete_trees: CompleteTrees::default(),
             notices,
-            accepts_unconfirmed: parking_lot::Mutex::new(|| false),
-            has_found_unconfirmed: AtomicBool::new(false),
+            choices: Choices::default(),
             session,
         })))
     }
@@ -251,50 +249,13 @@ impl Store {
 
     /// Returns the reduction of a thunk, even if some of its values are not in the store.
     pub fn find_recorded(&self, thunk: ThunkName) -> Result<Option<Reduction>, StoreError> {
-        let found = self.0.memo.reduction(thunk)?;
-        if found.as_ref().is_some_and(|it| it.unconfirmed_by().is_some()) {
-            if !self.accepts_unconfirmed() {
-                return Ok(None);
-            }
-            self.0.has_found_unconfirmed.store(true, Ordering::Relaxed);
-        }
-        Ok(found)
+        let Some(found) = self.0.memo.reduction(thunk)? else { return Ok(None) };
+        Ok(self.trust().admits(&found)?.then_some(found))
     }
 
-    /// Sets whether this handle and its clones find [unconfirmed](Reduction::UNCONFIRMED) reductions. At first they do not,
-    /// so that a node never publishes one, and only projects that have opted in use them.
-    pub fn accept_unconfirmed(&self, accepts: bool) {
-        self.accept_unconfirmed_if(if accepts { || true } else { || false });
-    }
-
-    /// Like [`Store::accept_unconfirmed`], but asks a function only when the answer matters.
-    pub fn accept_unconfirmed_if(&self, accepts: fn() -> bool) {
-        *self.0.accepts_unconfirmed.lock() = accepts;
-    }
-
-    /// Returns the value of [`Store::accept_unconfirmed`].
-    pub fn accepts_unconfirmed(&self) -> bool {
-        let accepts = *self.0.accepts_unconfirmed.lock();
-        accepts()
-    }
-
-    /// Returns true if this handle or one of its clones has returned an unconfirmed reduction.
-    pub fn has_found_unconfirmed(&self) -> bool {
-        self.0.has_found_unconfirmed.load(Ordering::Relaxed)
-    }
-
-    /// Revokes all unconfirmed reductions, except those that name only volunteers whose ids are still valid.
-    pub fn withdraw_unconfirmed(&self, is_valid: impl Fn(&str) -> bool) -> Result<(), StoreError> {
-        let mut void = Vec::new();
-        self.for_each_reduction(&mut |reduction| {
-            if let Some(mut volunteers) = reduction.unconfirmed_by().map(Iterator::peekable)
-                && (volunteers.peek().is_none() || !volunteers.all(&is_valid))
-            {
-                void.push(reduction.thunk);
-            }
-        })?;
-        void.into_iter().try_for_each(|thunk| self.forget(thunk))?;
-        self.flush()
+    /// Returns the rules by which the results of other members are found.
+    pub fn trust(&self) -> Trust<'_> {
+        Trust(self)
     }
 
     /// Returns all thunks with known reductions, whether or not their values are in the store.

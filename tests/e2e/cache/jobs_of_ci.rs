@@ -79,6 +79,12 @@ fn a_project_accepts_results_only_from_the_members_and_tickets_that_it_names() {
     assert_eq!(checkouts.build_units(user, "own", 4), (2, 2));
     let said = checkouts.said(user, "own", "mesh explain u3.o");
     assert!(said.contains("n0 has built the same, but is not in workers.results-from"), "{said}");
+
+    // The list also applies to what the own cache has.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    checkouts.write("own", [(".mesh.toml", "[workers]\nresults-from = [\"n1\"]\n")]);
+    checkouts.said(user, "own", "rm *.o");
+    assert_eq!(checkouts.build_units(user, "own", 4), (1, 3));
 }
 
 #[test]

@@ -77,6 +77,23 @@ fn a_revocation_removes_the_result_of_a_command_that_a_member_has_used() {
 }
 
 #[test]
+fn verdicts_and_commands_of_others_follow_revocations_and_the_list_of_builders() {
+    let scene = Scene::new(idle_members(3), "[team]\nproject = \"p\"\n");
+    scene.checkouts.write("p", [("one", "true\n"), ("two", "true; true\n")]);
+    let is_cached = |member, suite| {
+        scene.said(member, &format!("mesh test --json lines {suite}")).contains("\"cached\":true")
+    };
+    let drawn = scene.draw(0, "");
+    assert!(!is_cached(0, "one") && !is_cached(2, "two"));
+    assert!(is_cached(1, "one") && is_cached(1, "two") && scene.draw(1, "") == drawn);
+    scene.members.home(0).ok(["revoke", "n2"]);
+    wait_until("the revocation", || !is_cached(1, "two"));
+    assert!(is_cached(1, "one") && scene.draw(1, "") == drawn);
+    scene.said(1, "printf '[workers]\nresults-from = [\"n1\"]' >> .mesh.toml");
+    assert!(!is_cached(1, "one") && scene.draw(1, "") != drawn);
+}
+
+#[test]
 fn a_new_run_withdraws_a_result_that_its_machine_never_had() {
     let scene = Scene::new(idle_members(2), "");
     let first = scene.draw(0, IN_SANDBOX);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use mesh_protocol::codec::{self, Format};
 use mesh_protocol::disclosure::{Environment, is_of_session};
 use mesh_protocol::name::{Digest, ThunkName};
-use mesh_store::{BuildError, Store, files};
+use mesh_store::{BuildError, Store};
 use parking_lot::Mutex;
 
 use super::key::Keys;
@@ -157,28 +157,29 @@ impl Manifests {
         Ok(())
     }
 
-    /// Makes the result of another member the latest one of a command, until the next revocation.
+    /// Makes the result of another member the latest one of a command, in this [state](mesh_store::Trust::state) of trust.
     pub(crate) fn adopt(
         &self,
         store: &Store,
-        command: Digest,
+        (command, trust): (Digest, Digest),
         manifest: &mut Manifest,
     ) -> Result<(), BuildError> {
-        store.set_results(key_of("adopted", command), &[store.put_bytes(&revocations(store))?])?;
+        store.set_results(key_of("adopted", command), &[store.put_bytes(&trust.sha256)?])?;
         self.add(store, command, manifest)
     }
 
-    /// Removes the results of a command if one is from another member, and a member was revoked since. The team then
+    /// Removes the results of a command if one is from another member, and the trust has changed since. The team then
     /// provides those that still count.
-    pub(crate) fn follow_revocations(
+    pub(crate) fn follow_trust(
         &self,
         store: &Store,
         command: Digest,
+        trust: impl Fn() -> Digest,
     ) -> Result<(), BuildError> {
         let key = key_of("adopted", command);
-        if store.results(key).iter().any(|known| *known != Digest::of(&revocations(store))) {
+        if store.results(key).iter().any(|known| *known != Digest::of(&trust().sha256)) {
             self.forget(store, command)?;
-            store.set_results(key, &[store.put_bytes(&revocations(store))?])?;
+            store.set_results(key, &[])?;
         }
         Ok(())
     }
@@ -196,11 +197,6 @@ impl Manifests {
         }
         Ok(all.len())
     }
-}
-
-/// Returns bytes that change with each revocation that the node of a store has learned.
-fn revocations(store: &Store) -> Vec<u8> {
-    files::read(&store.root().join(mesh_store::SWEPT_REVOCATIONS), 64).unwrap_or_default()
 }
 
 /// Returns the key of another list that belongs to a command.

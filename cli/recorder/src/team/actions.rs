@@ -50,13 +50,24 @@ pub struct ActionCache {
     is_local: bool,
 }
 
-/// Returns the name under which a member publishes its own runs, or that under which it keeps all others. Both have the
-/// same [mark](RunMark::named).
-fn name_of(action: Digest, is_published: bool) -> ThunkName {
+/// Returns the name under which a member publishes its own runs of an action.
+fn name_of(action: Digest) -> ThunkName {
     let platform = std::env::consts::ARCH.as_bytes();
-    let mut key = Digest::of(&[&RESULT.magic, platform, &action.sha256, &[1]].concat());
-    key.sha256[31] ^= u8::from(!is_published);
-    name_of_results(key)
+    name_of_results(Digest::of(&[&RESULT.magic, platform, &action.sha256, &[1]].concat()))
+}
+
+/// Returns the name of the runs that stay here. All names of an action have the same [mark](RunMark::named).
+fn private_name_of(action: Digest) -> ThunkName {
+    let mut key = name_of(action).digest();
+    key.sha256[31] ^= 1;
+    ThunkName(key)
+}
+
+/// Returns the name of the runs of others that were taken in this [state](mesh_store::Trust::state) of trust.
+fn adopted_name_of(action: Digest, trust: Digest) -> ThunkName {
+    let mut key = name_of(action).digest();
+    key.sha256[16..].copy_from_slice(&trust.sha256[16..]);
+    ThunkName(key)
 }
 
 impl ActionCache {
@@ -93,21 +104,22 @@ impl ActionCache {
             (run.end.code == 0 && has_image && self.context().import(&run.part).is_ok())
                 .then_some(run.end)
         };
-        let own =
-            [true, false].map(|it| self.team.recorded(name_of(action, it)).unwrap_or_default());
+        let adopted = adopted_name_of(action, self.team.trust());
+        let own = [name_of(action), private_name_of(action), adopted];
+        let own = own.map(|name| self.team.recorded(name).unwrap_or_default());
         let mut own = own.into_iter().flatten().filter_map(valid);
         if let Some(end) = own.find(|end| end.objects().all(|it| store.contains(it))) {
             return Some((end, None));
         }
         (asks_others && !self.is_local).then_some(())?;
-        self.team.find(name_of(action, true)).into_iter().find_map(|result| {
+        self.team.find(name_of(action)).into_iter().find_map(|result| {
             let end = valid(result.object).filter(|it| it.leaving_link().is_none())?;
             store.put_bytes(&[]).ok()?;
             let missing = Vec::from_iter(end.objects().filter(|it| !store.contains(*it)));
             exchange.fetch(&result, &missing).then_some(())?;
             // It then outlasts its publisher. After a failure, the next look-up asks again.
             let bytes = store.read(result.object, RESULT.bytes_max).ok()?;
-            let _ = self.team.record(name_of(action, false), TAG, &bytes, Reduction::PRIVATE);
+            let _ = self.team.record(adopted, TAG, &bytes, Reduction::PRIVATE);
             Some((end, Some(result.member)))
         })
     }
@@ -128,7 +140,7 @@ impl ActionCache {
         new: &ActionEnd,
     ) -> Result<(), BuildError> {
         if old.code != new.code || old.objects().ne(new.objects()) {
-            self.team.withdraw(&[RunMark::named(name_of(action.digest, true).digest())])?;
+            self.team.withdraw(&[RunMark::named(name_of(action.digest).digest())])?;
             // The run has reported why it cannot be added.
             let _ = self.add(action, new);
         }
@@ -150,9 +162,9 @@ impl ActionCache {
         let bytes = codec::encode(RESULT, &run).map_err(Unshareable::of_error)?;
         let added = match self.is_local {
             true => {
-                self.team.record(name_of(action.digest, false), TAG, &bytes, Reduction::PRIVATE)
+                self.team.record(private_name_of(action.digest), TAG, &bytes, Reduction::PRIVATE)
             }
-            false => self.team.publish(name_of(action.digest, true), TAG, &bytes),
+            false => self.team.publish(name_of(action.digest), TAG, &bytes),
         };
         added.map_err(Unshareable::of_error)
     }

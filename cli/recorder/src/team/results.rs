@@ -110,6 +110,11 @@ impl Team {
         }
     }
 
+    /// Returns the [state](mesh_store::Trust::state) of the trust in its members.
+    pub(crate) fn trust(&self) -> Digest {
+        self.store.trust().state(&self.rule.audience)
+    }
+
     /// Withdraws what has these marks from all members.
     pub fn withdraw(&self, marks: &[RunMark]) -> Result<(), BuildError> {
         Ok(self.exchange.withdraw(&self.store, marks)?)

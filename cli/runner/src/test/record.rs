@@ -67,6 +67,9 @@ pub(super) struct Record {
     /// Key under which the team shares the verdicts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) shared_key: Option<Digest>,
+    /// [State](mesh_store::Trust::state) of the trust in the other members that have run its tests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trust: Option<Digest>,
     /// Tests whose last runs this member may publish.
     pub(super) shared: BTreeSet<String>,
     /// [Earlier states](super::history), the latest first.
@@ -177,6 +180,15 @@ impl Record {
         }
         self.doubt_reasons();
         self.tests = tests;
+    }
+
+    /// Drops the passes of other members if the trust in them has changed. The team then provides those that still count.
+    pub(super) fn follow_trust(&mut self, trust: Digest) {
+        if self.trust.replace(trust) != Some(trust) {
+            self.runs.retain(|_, run| run.member.is_none() || run.verdict == Verdict::Failed);
+            let states = self.earlier.iter_mut().chain(self.before.as_deref_mut());
+            states.for_each(|state| state.follow_trust(trust));
+        }
     }
 
     /// Has all tests watched again, because they may have changed.

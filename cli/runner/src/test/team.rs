@@ -16,7 +16,8 @@ const SUITES_AT_ONCE: usize = 16;
 impl Run<'_> {
     /// Finds verdicts that hold for the selected tests, first in earlier states and then in the team.
     pub(super) fn recall_verdicts(&mut self, selected: &[Vec<usize>], checker: &mut InputChecker) {
-        let mut withdrawals = Withdrawals::default();
+        let (mut withdrawals, trust) = (Withdrawals::default(), self.pool.recorder.trust());
+        self.suites.iter_mut().for_each(|suite| suite.record.follow_trust(trust));
         if let Some(team) = self.pool.recorder.team() {
             // A node with an unreadable memo has no withdrawals either.
             withdrawals = self.store.copies().withdrawals().unwrap_or_default();

@@ -11,7 +11,7 @@ use super::kind::Verdict;
 use super::record::Record;
 use super::rerun::Rerun;
 
-/// Number of files above which a whole suite is withdrawn instead, because members pass on only the last 1,024 withdrawals.
+/// Number of files above which a whole suite is withdrawn instead, because each withdrawal travels with every greeting.
 const FILES_MAX: usize = 64;
 
 /// Returns the mark of the file or module of a test, in the suite with this shared key.
