@@ -19,5 +19,4 @@ pub mod streams;
 pub mod walk;
 
 pub use listener::*;
-pub use proc::idle_time;
-pub use process::Pid;
+pub use proc::{Pid, idle_time};

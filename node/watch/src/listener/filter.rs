@@ -21,18 +21,11 @@ use super::{Listener, WatchedCalls};
 use crate::calls::{Unless, Watched, uses_of_descriptors};
 use crate::mounts::Mounts;
 use crate::notify::{
-    self, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, argument_at, jump, memory, restart, statement,
+    self, AUDIT_ARCH, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, X32, argument_at, jump, memory, restart,
+    statement,
 };
 use crate::process::ancestors::status_of;
 use crate::process::remaining;
-
-#[cfg(target_arch = "x86_64")]
-pub(super) const AUDIT_ARCH: u32 = 0xC000_003E;
-#[cfg(target_arch = "aarch64")]
-pub(super) const AUDIT_ARCH: u32 = 0xC000_00B7;
-
-/// First call number of the x32 ABI, which has the same architecture number as x86-64.
-pub(super) const X32: i64 = 0x4000_0000;
 
 /// Returns true if a listener can watch the build. No other one may watch this process already.
 pub fn is_available() -> bool {

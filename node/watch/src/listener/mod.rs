@@ -50,8 +50,8 @@ pub use terminal::TerminalRequest;
 use crate::calls::Watched;
 pub use crate::notify::metadata::MetadataChange;
 use crate::notify::{self, Answer, Call, memory, metadata, proxy, restart};
+use crate::proc::Ticks;
 use crate::process::ancestors::program_of;
-use crate::process::remaining::Ticks;
 
 /// Description of a call of a process whose memory mesh may not read.
 const HIDDEN: &str = "a system call that mesh may not inspect";

@@ -170,7 +170,7 @@ fn restart(thread: Pid) {
     let call = Call {
         id: 0,
         pid: thread,
-        architecture: super::filter::AUDIT_ARCH,
+        architecture: crate::notify::AUDIT_ARCH,
         number: orig_rax.cast_signed(),
         arguments: [rdi, rsi, rdx, r10, r8, r9],
     };

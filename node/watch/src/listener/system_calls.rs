@@ -12,7 +12,7 @@ use super::terminal::TerminalRequest;
 use super::{WatchedCalls, io_uring};
 use crate::calls::{self, CallKind, Flags, Group, Watched};
 use crate::notify::naming::NamedFile;
-use crate::notify::{Call, memory};
+use crate::notify::{AUDIT_ARCH, Call, X32, memory};
 use rustix::fs::AtFlags;
 
 /// A system call that a process is about to make.
@@ -142,7 +142,7 @@ pub(super) fn watched_by(watch: WatchedCalls) -> Vec<&'static Watched> {
 
 /// Returns true for a call of another architecture, whose numbers have another meaning.
 pub(super) fn is_foreign(raw: &Call) -> bool {
-    raw.architecture != super::filter::AUDIT_ARCH || raw.number >= super::filter::X32
+    raw.architecture != AUDIT_ARCH || raw.number >= X32
 }
 
 fn watched_call(raw: &Call) -> Option<&'static Watched> {

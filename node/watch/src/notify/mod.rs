@@ -28,6 +28,15 @@ pub const JUMP_EQUAL: u32 = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
 /// Offset of a call's number in a `seccomp_data`.
 pub const NUMBER_AT: u32 = 0;
 
+/// [`Call::architecture`] of this program.
+#[cfg(target_arch = "x86_64")]
+pub(crate) const AUDIT_ARCH: u32 = 0xC000_003E;
+#[cfg(target_arch = "aarch64")]
+pub(crate) const AUDIT_ARCH: u32 = 0xC000_00B7;
+
+/// First call number of the x32 ABI, which has the same architecture number as x86-64.
+pub(crate) const X32: i64 = 0x4000_0000;
+
 /// `SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP` (Linux 6.6).
 const SYNC_WAKE_UP: usize = 1;
 

@@ -20,12 +20,18 @@ use rustix::fs::{Mode, OFlags};
 pub use stat::Stat;
 pub use supplied::supplied_load;
 
+/// Id of a process or thread.
+pub type Pid = u32;
+
+/// Time in the unit of proc_pid_stat(5), which is 10 ms on both architectures.
+pub type Ticks = u64;
+
 /// Returns the text of `/proc/PROCESS/FILE`; `None` if the process has ended.
 pub(crate) fn read(process: impl Display, file: &str) -> Option<String> {
     read_path(&format!("/proc/{process}/{file}"))
 }
 
-fn read_below(proc: impl AsFd, pid: crate::Pid, file: &str) -> Option<String> {
+fn read_below(proc: impl AsFd, pid: Pid, file: &str) -> Option<String> {
     let file = rustix::fs::openat(proc, format!("{pid}/{file}"), OFlags::CLOEXEC, Mode::empty());
     text_of(file.ok()?.into())
 }

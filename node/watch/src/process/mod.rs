@@ -13,8 +13,7 @@ pub mod witness;
 
 use rustix::process::{Pid as ProcessId, test_kill_process};
 
-/// Id of a process or thread.
-pub type Pid = u32;
+use crate::Pid;
 
 /// Returns true if the process runs, or if `make` has not noticed its end yet.
 pub fn is_alive(pid: Pid) -> bool {

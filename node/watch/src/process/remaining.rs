@@ -13,9 +13,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::processes::{all_processes, filters, is_child};
 use crate::Pid;
 use crate::proc::Stat;
-
-/// Time in the unit of proc_pid_stat(5), which is 10 ms on both architectures.
-pub type Ticks = u64;
+pub use crate::proc::Ticks;
 
 /// Maximum number of attempts to get the same result twice.
 const READINGS_MAX: usize = 8;

@@ -6,9 +6,8 @@ use rustix::process::Signal;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::ancestors::status_of;
-use super::remaining::Ticks;
 use crate::Pid;
-use crate::proc::{self, MemoryInfo, SignalSet, Stat, Status};
+use crate::proc::{self, MemoryInfo, SignalSet, Stat, Status, Ticks};
 
 /// Returns the largest resident memory that this process has had (proc_pid_status(5)).
 pub fn memory_peak_bytes() -> u64 {
