@@ -8,14 +8,9 @@ use std::sync::LazyLock;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::thunk::{PRELOAD_FILES, ThunkSpec};
 
-use crate::plan::COPY_FILE_BYTES;
-
 /// Contents of [`PRELOAD_FILES`].
-const CONTENTS: [&[u8]; 2] =
+pub(crate) const CONTENTS: [&[u8]; 2] =
     [PRELOAD_FILES[1].as_bytes(), include_bytes!(concat!(env!("OUT_DIR"), "/huge_pages.so"))];
-
-// A larger file would be mounted from the store, which does not have it.
-const _: () = assert!(CONTENTS[1].len() as u64 <= COPY_FILE_BYTES);
 
 static DIGESTS: LazyLock<[Digest; 2]> =
     LazyLock::new(|| CONTENTS.map(|content| ValueName::of(content).digest()));

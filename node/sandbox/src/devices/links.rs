@@ -12,10 +12,7 @@ use object::read::elf::{Dyn as _, FileHeader};
 use object::{Endianness, elf};
 
 use super::cdi::Hook;
-
-/// Directory with links to all libraries of the drivers, in place of the loader's cache. The directories of the
-/// libraries cannot go into the search path, because their other files would hide those that a program brings.
-pub(crate) const LIBRARY_DIRECTORY: &str = "/usr/lib/mesh-drivers";
+use crate::plan::devices::LIBRARY_DIRECTORY;
 
 /// Directories of the sandbox, in which no link can be created.
 const RESERVED: [&str; 3] = ["dev", "proc", "sys"];

@@ -20,13 +20,12 @@ use mesh_store::Store;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::plan::PlanError;
+use crate::plan::devices::DeviceEdits;
 use crate::{BoxError, EngineError};
 
 /// Variable with other directories than the standard ones, separated by colons.
 pub const PATH_VARIABLE: &str = "MESH_CDI_PATH";
-
-/// Variable with the directories in which the loader searches for libraries.
-const SEARCH_VARIABLE: &str = "LD_LIBRARY_PATH";
 
 /// Maximum number of files of all devices. Each is open while the launcher starts.
 const FILES_MAX: usize = 512;
@@ -38,40 +37,6 @@ const DRIVER_DIGITS: usize = 12;
 pub fn directories() -> Vec<PathBuf> {
     let list = std::env::var_os(PATH_VARIABLE).unwrap_or_else(|| "/etc/cdi:/var/run/cdi".into());
     std::env::split_paths(&list).collect()
-}
-
-/// Additions to a sandbox. Numbers are positions in [`DevicePool::host_files`].
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct DeviceEdits {
-    /// Device nodes, by their paths below `/dev`.
-    pub(crate) nodes: BTreeMap<String, u32>,
-    pub(crate) files: BTreeMap<AbsPath, u32>,
-    /// Symbolic links, with their targets.
-    pub(crate) links: BTreeMap<AbsPath, String>,
-    pub(crate) environment: BTreeMap<String, String>,
-}
-
-impl DeviceEdits {
-    fn add(&mut self, other: &Self) {
-        self.nodes.extend(other.nodes.clone());
-        self.files.extend(other.files.clone());
-        self.links.extend(other.links.clone());
-        self.environment.extend(other.environment.clone());
-    }
-
-    /// Returns the variables of a job whose thunk has these.
-    pub(crate) fn variables(&self, own: &BTreeMap<String, String>) -> Vec<String> {
-        let both = own.iter().chain(&self.environment);
-        let mut all =
-            BTreeMap::from_iter(both.map(|(name, value)| (name.as_str(), value.as_str())));
-        let search;
-        if self.links.keys().any(|path| path.as_str().starts_with(links::LIBRARY_DIRECTORY)) {
-            let given = all.get(SEARCH_VARIABLE).copied().filter(|it| !it.is_empty());
-            search = Vec::from_iter(given.into_iter().chain([links::LIBRARY_DIRECTORY])).join(":");
-            all.insert(SEARCH_VARIABLE, &search);
-        }
-        all.iter().map(|(name, value)| format!("{name}={value}")).collect()
-    }
 }
 
 struct Kind {
@@ -268,7 +233,7 @@ impl DevicePool {
             if kind.driver.get() != Some(&self.driver(kind, store)) {
                 // As a failure of the machine, it would come back to the only worker with this device.
                 let reason = format!("the driver of {name} has changed; restart the node");
-                return Err(crate::plan::PlanError::Build(reason.into()).into());
+                return Err(PlanError::Build(reason.into()).into());
             }
             let permit = Arc::clone(&kind.permits).acquire_many_owned((*count).into()).await;
             let permit = permit.map_err(|_| EngineError::Died)?;

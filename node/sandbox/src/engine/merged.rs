@@ -13,7 +13,7 @@ use mesh_protocol::limits;
 use rustix::io::Errno;
 
 use super::ipc::{EntrySpec, LayerSpec, MountSpec, SandboxSpec, Step, StepError};
-use super::launcher::namespaces::{DEVICE_NODES, LINKS};
+use super::mounts::{DEVICE_NODES, LINKS};
 
 /// Directory of all roots, in the store: hard links do not cross file systems.
 pub(super) const PARENT: &str = "jobs";

@@ -12,14 +12,19 @@
 mod best;
 mod cgroup;
 mod container;
+mod entries;
 mod feature;
 mod filter;
 mod guests;
+mod identity;
 mod init;
 pub(crate) mod ipc;
 mod launcher;
 mod mapped;
+#[path = "../../mapper/names.rs"]
+mod mapper_names;
 mod merged;
+mod mounts;
 pub(crate) mod process;
 mod supervise;
 mod warm;
@@ -47,7 +52,8 @@ use self::ipc::{LauncherConfig, LauncherReply};
 use self::supervise::cache::CachedStore;
 use self::supervise::{Running, spec};
 use self::warm::{Resting, WarmJob};
-use crate::devices::{self, DeviceEdits, DevicePool};
+use crate::devices::{self, DevicePool};
+use crate::plan::devices::DeviceEdits;
 use crate::query::has_queries;
 use crate::{BoxError, Engine, EngineError, RunFuture, SandboxJob, StartGate};
 

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use super::supervise::stream::Stream;
 use super::supervise::{Running, spec};
 use super::{EngineState, launch, pipe, system};
-use crate::devices::DeviceEdits;
+use crate::plan::devices::DeviceEdits;
 use crate::{EngineError, Exit, Outcome, SandboxJob};
 
 /// Variable with which a thunk offers to stay. Its value separates those that must not share a sandbox.

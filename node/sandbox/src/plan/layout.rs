@@ -10,13 +10,16 @@ use mesh_protocol::thunk::{InputMode, ThunkSpec};
 use mesh_protocol::tree::TreeEntry;
 use mesh_watch::notify::proxy;
 
+use super::devices::DeviceEdits;
 use super::resolve::{PathResolver, relative, value};
 use super::{
     COPY_FILE_BYTES, COPY_ROOT_ENTRIES, COPY_SELECTION, COPY_TREE, COPY_TWICE_BYTES, Entry, Layer,
     Lower, Mount, MountKind, PART_ENTRIES_MIN, PARTS_MAX, PlanError,
 };
-use crate::devices::DeviceEdits;
 use crate::huge_pages;
+
+// A larger file would be mounted from the store, which does not have it.
+const _: () = assert!(huge_pages::CONTENTS[1].len() as u64 <= COPY_FILE_BYTES);
 
 /// Directories that exist in every sandbox.
 const DIRECTORIES: [(&str, Entry); 3] =

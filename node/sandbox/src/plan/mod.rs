@@ -7,6 +7,7 @@
 //! The plan resolves symbolic links inside trees, by reading the trees, and never leaves the root. Only the
 //! last component of a path in the plan can be a link, so the code that builds the sandbox resolves nothing.
 
+pub(crate) mod devices;
 mod layout;
 mod resolve;
 
@@ -20,7 +21,7 @@ use mesh_protocol::thunk::{Platform, Thunk};
 use mesh_protocol::tree::Tree;
 use thiserror::Error;
 
-use crate::devices::DeviceEdits;
+use self::devices::DeviceEdits;
 
 /// Source of the trees that a plan reads.
 pub trait Trees {

@@ -20,8 +20,8 @@ use mesh_watch::process::state::has_ended;
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
+use super::identity::NOBODY;
 use super::ipc::OomCause;
-use super::launcher::namespaces::NOBODY;
 
 const DIRECTORY: OFlags =
     OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);

@@ -21,9 +21,11 @@ use rustix::io::{Errno, FdFlags};
 
 use super::calls;
 use super::places::{Place, Places};
+use super::refusal::Refusal;
+use crate::engine::identity::{HOST_NAME, JOB_ID};
+use crate::engine::init::Walls;
 use crate::engine::init::lookups::LookupLog;
-use crate::engine::ipc::{self, Step, StepError};
-use crate::engine::launcher::namespaces::{HOST_NAME, JOB_ID};
+use crate::engine::ipc::{self, SandboxSpec, Step, StepError};
 use crate::engine::merged::Unprotected;
 
 /// Numbers of system calls are below this one.
@@ -40,20 +42,6 @@ const SOCKET_NAME_AT: u64 = 2;
 
 /// Length of each field of a `struct utsname`.
 const NAME_BYTES: usize = 65;
-
-/// Reason why a call has no result.
-pub(super) enum Refusal {
-    /// The call fails, as it would in a sandbox.
-    Fails(Errno),
-    /// The job has to run in a sandbox, because it does this.
-    NeedsSandbox(String),
-}
-
-impl From<Errno> for Refusal {
-    fn from(errno: Errno) -> Self {
-        Self::Fails(errno)
-    }
-}
 
 /// The broker's end of a [`notify::proxy`].
 pub(super) struct Proxy {
@@ -85,13 +73,38 @@ impl Proxy {
     }
 }
 
-pub(crate) struct Broker {
+pub(super) struct Broker {
     listener: OwnedFd,
     places: Places,
     unprotected: Unprotected,
     program: i32,
     proxy: Option<Proxy>,
     log: Option<LookupLog>,
+}
+
+impl Walls for Broker {
+    fn sources(&self, _: bool) -> Vec<&OwnedFd> {
+        std::iter::once(&self.listener).chain(self.proxy.as_ref().map(|it| &it.socket)).collect()
+    }
+
+    fn serve(&mut self, readable: [bool; 2]) -> Result<(), String> {
+        match readable {
+            [_, true] => self.on_proxied(),
+            [true, false] => self.on_call(),
+            [false, false] => Ok(()),
+        }
+    }
+
+    /// Closes a finished proxy if only the program is left.
+    fn on_exit(&mut self) {
+        self.proxy.take_if(|proxy| proxy.is_finished && self.places.processes.list().len() <= 1);
+    }
+
+    fn check(&mut self, _: &SandboxSpec, _: bool) -> Result<(), String> {
+        self.unprotected
+            .changed()
+            .map_or(Ok(()), |path| Err(format!("changes its input {}", path.display())))
+    }
 }
 
 /// Each method that handles an event returns what the job does if it needs a sandbox for that.
@@ -108,12 +121,7 @@ impl Broker {
         Self { listener, places, unprotected, program, proxy, log }
     }
 
-    /// Returns the descriptors that are readable for [`Self::on_call`] and [`Self::on_proxied`].
-    pub(crate) fn sources(&self) -> impl Iterator<Item = &OwnedFd> {
-        std::iter::once(&self.listener).chain(self.proxy.as_ref().map(|proxy| &proxy.socket))
-    }
-
-    pub(crate) fn on_call(&mut self) -> Result<(), String> {
+    fn on_call(&mut self) -> Result<(), String> {
         let Ok(Some(call)) = notify::receive(&self.listener) else { return Ok(()) };
         self.log.iter_mut().try_for_each(|log| log.record(&call))?;
         // The program behind a proxy has to know the handler too.
@@ -130,7 +138,7 @@ impl Broker {
         }
     }
 
-    pub(crate) fn on_proxied(&mut self) -> Result<(), String> {
+    fn on_proxied(&mut self) -> Result<(), String> {
         let Some(proxy) = &mut self.proxy else { return Ok(()) };
         let broken = || "breaks the rules of its proxy".to_owned();
         let (message, mut files) = ipc::receive(&proxy.socket).ok().flatten().ok_or_else(broken)?;
@@ -150,18 +158,6 @@ impl Broker {
             (call, Answer::Proceed) => self.perform(&call),
             (call, answer) => self.send(&call, answer),
         }
-    }
-
-    /// Closes a finished proxy if only the program is left.
-    pub(crate) fn on_exit(&mut self) {
-        self.proxy.take_if(|proxy| proxy.is_finished && self.places.processes.list().len() <= 1);
-    }
-
-    /// Checks the inputs of a job that has ended.
-    pub(crate) fn on_end(&self) -> Result<(), String> {
-        self.unprotected
-            .changed()
-            .map_or(Ok(()), |path| Err(format!("changes its input {}", path.display())))
     }
 
     fn perform(&self, call: &Call) -> Result<(), String> {

@@ -15,8 +15,9 @@ use rustix::thread::CapabilitySet;
 
 use super::user::JobUser;
 use crate::BoxError;
+use crate::engine::identity;
 use crate::engine::ipc::{Step, StepError};
-use crate::engine::launcher::namespaces::{self, DEVICE_NODES};
+use crate::engine::mounts::DEVICE_NODES;
 
 /// Oldest version of Landlock that lets a job move files between directories (Linux 5.19).
 const REQUIRED: ABI = ABI::V2;
@@ -61,7 +62,7 @@ pub(super) fn init(
     rustix::process::chroot(root).step("change the root")?;
     rustix::process::chdir("/").step("enter the new root")?;
     rustix::process::umask(Mode::from_raw_mode(0o022));
-    namespaces::become_user(user.id)?;
+    identity::become_user(user.id)?;
     // The job has the same user, and must not reach the descriptors of this process.
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)
         .step("protect the memory of the init process")

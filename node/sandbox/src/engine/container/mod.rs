@@ -13,10 +13,11 @@
 //!
 //! The engine talks to this launcher and this init process as it does to those of sandboxes.
 
-pub(super) mod broker;
+mod broker;
 mod calls;
 mod confine;
 mod places;
+mod refusal;
 mod root;
 mod user;
 
@@ -38,7 +39,7 @@ use super::init::lookups::{self, LookupLog};
 use super::init::oom_score::OomScore;
 use super::init::processes::JobProcesses;
 use super::init::program::Program;
-use super::init::{Init, JobFds, Walls};
+use super::init::{Init, JobFds};
 use super::ipc::{self, SandboxEvent, SandboxSpec, Step, StepError, report};
 use super::merged;
 use super::process::{self, Cloned, SingleThreaded};
@@ -140,7 +141,7 @@ impl ContainerLauncher {
             let listener = listener.ok_or(Errno::PIPE).step("receive the calls of the program")?;
             let processes = places.processes.clone();
             let broker = Broker::new(listener, places, unprotected, pid, proxy, log);
-            Ok(Init::new(&group, events, pid, processes, Walls::Container(broker)))
+            Ok(Init::new(&group, events, pid, processes, broker))
         };
         match start() {
             // After an error, the engine sees the end of the socket.

@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
-use super::broker::Refusal;
+use super::refusal::Refusal;
 use crate::engine::init::processes::JobProcesses;
 use crate::engine::ipc::{Step, StepError};
-use crate::engine::launcher::namespaces::DEVICE_NODES;
+use crate::engine::mounts::DEVICE_NODES;
 use mesh_watch::walk::Walk;
 
 /// Entries of a process that describe the container.

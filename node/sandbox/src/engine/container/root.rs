@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use super::user::JobUser;
-use crate::engine::init::rootfs;
+use crate::engine::entries;
 use crate::engine::ipc::{EntrySpec, SandboxSpec, Step, StepError};
 use crate::engine::merged::{COPY_BYTES_MAX, Item, Merged, PARENT, Unprotected};
 
@@ -30,7 +30,7 @@ pub(super) fn lay_out(
         match item {
             Item::New(entry) => {
                 is_owned |= matches!(entry, EntrySpec::Directory { mode } if !is_read_only_for_others(*mode));
-                rootfs::create(&full, entry, small_files, ".")?;
+                entries::create(&full, entry, small_files, ".")?;
             }
             Item::Linked(source) => {
                 let found = fs::metadata(source).step_at("read", &full)?;
@@ -42,7 +42,7 @@ pub(super) fn lay_out(
                     continue;
                 }
                 let (mode, path) = (found.permissions().mode(), source.display().to_string());
-                rootfs::create(&full, &EntrySpec::Stored { mode, path }, small_files, ".")?;
+                entries::create(&full, &EntrySpec::Stored { mode, path }, small_files, ".")?;
             }
         }
         if is_owned {
@@ -53,7 +53,7 @@ pub(super) fn lay_out(
     }
     // Only now, because creating an entry changes the time of its directory.
     for (path, _) in merged.items.iter().filter(|(_, item)| item.is_directory()) {
-        rootfs::set_time(&full(path))?;
+        entries::set_time(&full(path))?;
     }
     let places = |path: &PathBuf| (full(path).into(), Path::new("/").join(path));
     let unprotected = Unprotected::of(unprotected.into_iter().map(places));

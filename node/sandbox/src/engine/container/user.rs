@@ -8,8 +8,8 @@ use std::os::unix::fs::MetadataExt;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType};
 
+use crate::engine::identity;
 use crate::engine::ipc::{Step, StepError};
-use crate::engine::launcher::namespaces;
 use crate::engine::process::{self, SingleThreaded};
 
 /// Ids that neither Debian nor systemd assigns, and that rootless containers have.
@@ -51,7 +51,7 @@ impl JobUser {
         // container's processes, or kill this child first: it is then tried again.
         while process::reap(false).is_ok() {
             let killed = process::try_in_child(0, single, || {
-                namespaces::become_user(self.id).map(|()| process::kill_all_others())
+                identity::become_user(self.id).map(|()| process::kill_all_others())
             });
             match killed {
                 Ok(()) => while let Ok(Some(_)) = process::reap(true) {},

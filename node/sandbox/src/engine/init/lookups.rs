@@ -15,7 +15,7 @@ use rustix::io::{Errno, FdFlags};
 
 use super::processes::JobProcesses;
 use crate::engine::ipc::{SandboxSpec, Step, StepError};
-use crate::engine::mapped::names::{DIRECTORY, MISSING, NEW};
+use crate::engine::mapper_names::{DIRECTORY, MISSING, NEW};
 
 const VARIABLE: &str = "MESH_LOOKUPS";
 

@@ -31,13 +31,11 @@ use self::oom_score::OomScore;
 use self::processes::JobProcesses;
 use self::program::Program;
 use super::cgroup::JobCgroup;
-use super::container::broker::Broker;
 use super::filter::JobFilter;
 use super::ipc::{
     self, OomCause, Order, OtherFiles, ProgramExit, SandboxEvent, SandboxSpec, Step, StepError,
 };
-use super::launcher::namespaces;
-use super::mapped::JobDirectory;
+use super::mounts;
 use super::process::{self, Cloned, SingleThreaded};
 
 /// Interval at which the usage of a job is measured.
@@ -182,47 +180,49 @@ fn prepare(
         rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
             .step_at("open", path)
     };
-    let stored = spec.stdin.as_ref().map(|path| open(&format!("{}/{path}", namespaces::STORE)));
+    let stored = spec.stdin.as_ref().map(|path| open(&format!("{}/{path}", mounts::STORE)));
     let stored = stored.transpose()?;
     rootfs::build(&spec, job.small_files.as_fd())?;
     let stdin = stored.map_or_else(|| open("/dev/null"), Ok)?;
     Ok((spec, stdin))
 }
 
-/// The means by which a job sees only its own files.
-pub(super) enum Walls {
-    /// With the listener for its log of lookups, if it has one.
-    Namespaces(Option<(OwnedFd, LookupLog)>),
-    Container(Broker),
-    Mapped(JobDirectory),
-}
+/// The means by which a job sees only its own files. Each engine has its own.
+pub(super) trait Walls {
+    /// Returns up to two descriptors that are readable when a process waits for an answer.
+    fn sources(&self, is_frozen: bool) -> Vec<&OwnedFd>;
 
-impl Walls {
-    fn broker(&mut self) -> Option<&mut Broker> {
-        if let Self::Container(broker) = self { Some(broker) } else { None }
-    }
+    /// Serves one of the sources that are readable. Fails with the reason to decline the job.
+    fn serve(&mut self, readable: [bool; 2]) -> Result<(), String>;
 
-    /// Returns the descriptors that are readable when a process waits for an answer.
-    fn sources(&self, is_frozen: bool) -> Vec<&OwnedFd> {
-        match self {
-            Self::Namespaces(Some((listener, _))) => vec![listener],
-            Self::Container(broker) => Vec::from_iter(broker.sources()),
-            // A stopped process would not finish its question.
-            Self::Mapped(directory) if !is_frozen => vec![&directory.questions.listener],
-            _ => Vec::new(),
-        }
-    }
+    /// Handles the end of some processes.
+    fn on_exit(&mut self) {}
 
     /// Fails with what the job has done, if that is possible only in a sandbox. All its processes have ended or rest.
-    fn check(&mut self, spec: &SandboxSpec, has_ended: bool) -> Result<(), String> {
-        match self {
-            Self::Namespaces(_) => Ok(()),
-            Self::Container(broker) => broker.on_end(),
-            Self::Mapped(directory) if has_ended => {
-                directory.check().and_then(|()| directory.release(spec))
-            }
-            Self::Mapped(directory) => directory.check(),
-        }
+    fn check(&mut self, _spec: &SandboxSpec, _has_ended: bool) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// Returns true if the files of the job are in memory, and not on the disk.
+    fn has_files_in_memory(&self) -> bool {
+        false
+    }
+}
+
+/// The walls of a sandbox, with the listener for its log of lookups if it has one.
+struct Namespaces(Option<(OwnedFd, LookupLog)>);
+
+impl Walls for Namespaces {
+    fn sources(&self, _: bool) -> Vec<&OwnedFd> {
+        self.0.iter().map(|(listener, _)| listener).collect()
+    }
+
+    fn serve(&mut self, [call, _]: [bool; 2]) -> Result<(), String> {
+        self.0.as_mut().filter(|_| call).map_or(Ok(()), |(listener, log)| log.serve(listener))
+    }
+
+    fn has_files_in_memory(&self) -> bool {
+        true
     }
 }
 
@@ -232,7 +232,7 @@ pub(super) struct Init<'a> {
     events: OwnedFd,
     program: i32,
     processes: JobProcesses,
-    walls: Walls,
+    walls: Box<dyn Walls>,
     cpu_time: Span,
     memory_peak_bytes: u64,
     over_bound: bool,
@@ -253,7 +253,7 @@ impl<'a> Init<'a> {
         if !lookups::is_wanted(spec) {
             let start = || process::clone_to_exec(|| program.exec_or_exit(filter, streams), single);
             let pid = score.with_job_score(start).step("create the program's process")?;
-            return Ok(Self::new(group, events, pid, processes, Walls::Namespaces(None)));
+            return Ok(Self::new(group, events, pid, processes, Namespaces(None)));
         }
         let (log, mut logged) = (LookupLog::create(processes.clone())?, spec.clone());
         lookups::pass_on(&log.file, &mut logged)?;
@@ -277,7 +277,7 @@ impl<'a> Init<'a> {
         drop(far);
         let listener = ipc::receive::<()>(&near).ok().flatten().and_then(|((), mut fds)| fds.pop());
         listener.iter().for_each(notify::hand_over_processor);
-        Ok(Self::new(group, events, pid, processes, Walls::Namespaces(listener.zip(Some(log)))))
+        Ok(Self::new(group, events, pid, processes, Namespaces(listener.zip(Some(log)))))
     }
 
     /// Takes charge of a program. `events` is readable when a child has ended.
@@ -286,7 +286,7 @@ impl<'a> Init<'a> {
         events: OwnedFd,
         program: i32,
         processes: JobProcesses,
-        walls: Walls,
+        walls: impl Walls + 'static,
     ) -> Self {
         let (cpu_time, memory_peak_bytes, over_bound, limit) = (Span::ZERO, 0, false, None);
         Self {
@@ -294,7 +294,7 @@ impl<'a> Init<'a> {
             events,
             program,
             processes,
-            walls,
+            walls: Box::new(walls),
             cpu_time,
             memory_peak_bytes,
             over_bound,
@@ -355,14 +355,7 @@ impl<'a> Init<'a> {
                 polled.get(at).is_some_and(|it: &PollFd<'_>| it.revents().contains(PollFlags::IN))
             };
             let [child, engine, call, proxied] = std::array::from_fn(is_readable);
-            let brokered = match &mut self.walls {
-                Walls::Namespaces(Some((listener, log))) if call => log.serve(listener),
-                Walls::Container(broker) if proxied => broker.on_proxied(),
-                Walls::Container(broker) if call => broker.on_call(),
-                Walls::Mapped(directory) if call => directory.questions.answer(),
-                _ => Ok(()),
-            };
-            if let Err(what) = brokered {
+            if let Err(what) = self.walls.serve([call, proxied]) {
                 return ipc::send(socket, &SandboxEvent::Declined(what), &[]).map(|()| None);
             }
             if engine {
@@ -425,9 +418,9 @@ impl<'a> Init<'a> {
     fn exceeds_limits(&mut self, spec: &SandboxSpec) -> bool {
         let watched = spec.watched_bytes.filter(|_| !self.group.bounds_memory());
         self.over_bound |= watched.is_some_and(|bound| self.memory_now() > bound);
-        let of_files = || match self.walls {
-            Walls::Namespaces(_) => limits::of_sandbox(spec),
-            _ => limits::of_directory(spec, &self.processes),
+        let of_files = || match self.walls.has_files_in_memory() {
+            true => limits::of_sandbox(spec),
+            false => limits::of_directory(spec, &self.processes),
         };
         let of_processes = || limits::of_processes(spec, self.group, &self.processes);
         self.limit = self.limit.take().or_else(of_files).or_else(of_processes);
@@ -453,7 +446,7 @@ impl<'a> Init<'a> {
                 status = Some(reaped.status);
             }
         }
-        self.walls.broker().into_iter().for_each(Broker::on_exit);
+        self.walls.on_exit();
         Ok(status)
     }
 
@@ -482,8 +475,7 @@ impl<'a> Init<'a> {
 
     /// Returns an estimate of the memory in use: that of the processes, and the files of the sandbox.
     fn memory_now(&mut self) -> u64 {
-        let is_in_memory = matches!(self.walls, Walls::Namespaces(_));
-        let files = if is_in_memory { limits::files_in_memory().0 } else { 0 };
+        let files = if self.walls.has_files_in_memory() { limits::files_in_memory().0 } else { 0 };
         let now = self.processes.memory_bytes() + files;
         self.memory_peak_bytes = self.memory_peak_bytes.max(now);
         now

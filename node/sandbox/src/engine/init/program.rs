@@ -10,6 +10,7 @@ use rustix::process::{Resource, Rlimit};
 
 use crate::engine::cgroup::JobCgroup;
 use crate::engine::filter::JobFilter;
+use crate::engine::identity::drop_capabilities;
 use crate::engine::ipc::{SandboxSpec, Step, StepError};
 use crate::engine::process;
 
@@ -166,11 +167,4 @@ pub(crate) fn set_limit(resource: Resource, soft: u64, hard: u64) -> Result<(), 
     let some = |value| (value != NO_LIMIT).then_some(value);
     let new = Rlimit { current: some(soft), maximum: some(hard) };
     rustix::process::setrlimit(resource, new).step("set resource limits")
-}
-
-pub(crate) fn drop_capabilities() -> Result<(), Errno> {
-    let none = rustix::thread::CapabilitySet::empty();
-    let sets =
-        rustix::thread::CapabilitySets { effective: none, permitted: none, inheritable: none };
-    rustix::thread::set_capabilities(None, sets)
 }

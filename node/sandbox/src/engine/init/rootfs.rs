@@ -5,16 +5,14 @@
 //! any symbolic link, because the plan has already resolved them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::ops::Range;
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
-use mesh_store::OBJECT_MTIME_S;
-use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, Timespec, Timestamps};
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags};
 use rustix::mount::{MountFlags, UnmountFlags};
 
+use crate::engine::entries::{create, make_directory, make_parents, set_time};
 use crate::engine::ipc::{EntrySpec, LayerSpec, MountSpec, SandboxSpec, Step, StepError};
-use crate::engine::launcher::namespaces;
+use crate::engine::mounts::{self, fd_path};
 
 /// The new root, relative to the working directory of the init process.
 const ROOT: &str = "root";
@@ -28,9 +26,9 @@ pub(crate) fn begin() -> Result<(), StepError> {
     // No write may fail for lack of space: the init process enforces the limits.
     let options = c"mode=0755,size=1024t,nr_inodes=1g";
     let flags = MountFlags::NOSUID | MountFlags::NODEV;
-    rustix::mount::mount("tmpfs", namespaces::WORK, "tmpfs", flags, options)
+    rustix::mount::mount("tmpfs", mounts::WORK, "tmpfs", flags, options)
         .step("mount a file system in memory")?;
-    rustix::process::chdir(namespaces::WORK).step("enter the file system in memory")?;
+    rustix::process::chdir(mounts::WORK).step("enter the file system in memory")?;
     make_directory(ROOT, 0o755)?;
     make_directory("shm", 0o1777)?;
     set_time("shm")
@@ -71,89 +69,12 @@ fn fill(index: usize, layer: &LayerSpec, small_files: BorrowedFd<'_>) -> Result<
     for (path, entry) in &layer.entries {
         make_parents(&directory, path, &mut made)?;
         if !matches!(entry, EntrySpec::Directory { .. }) || made.insert(path.as_str()) {
-            create(&format!("{directory}/{path}"), entry, small_files, namespaces::STORE)?;
+            create(&format!("{directory}/{path}"), entry, small_files, mounts::STORE)?;
         }
     }
     // Only now, because creating an entry changes the time of its directory.
     made.iter().try_for_each(|path| set_time(&format!("{directory}/{path}")))?;
     set_time(&directory)
-}
-
-/// Creates an entry at a path. `store` is the root of the store.
-pub(in crate::engine) fn create(
-    at: &str,
-    entry: &EntrySpec,
-    small_files: BorrowedFd<'_>,
-    store: &str,
-) -> Result<(), StepError> {
-    match entry {
-        EntrySpec::Directory { mode } => make_directory(at, *mode),
-        EntrySpec::Symlink(target) => {
-            rustix::fs::symlink(target, at).step_at("create link", at)?;
-            set_time(at)
-        }
-        EntrySpec::Packed { mode, offset, length } => {
-            make_file(at, *mode, |file| copy_range(small_files, *offset..offset + length, file))
-        }
-        EntrySpec::Stored { mode, path } => {
-            let from = format!("{store}/{path}");
-            let mut from = File::open(&from).step_at("open", &from)?;
-            make_file(at, *mode, |file| std::io::copy(&mut from, file).map(drop))
-        }
-    }
-}
-
-/// Copies a part of a file within the kernel. The position in that file stays, because other processes share it.
-fn copy_range(from: BorrowedFd<'_>, mut range: Range<u64>, to: &File) -> std::io::Result<()> {
-    while !range.is_empty() {
-        let length = (range.end - range.start) as usize;
-        if rustix::fs::sendfile(to, from, Some(&mut range.start), length)? == 0 {
-            return Err(std::io::ErrorKind::UnexpectedEof.into());
-        }
-    }
-    Ok(())
-}
-
-/// Times of all inputs. They are those of objects in the store, so that copied and mounted inputs look alike.
-const TIMES: Timestamps = Timestamps {
-    last_access: Timespec { tv_sec: OBJECT_MTIME_S, tv_nsec: 0 },
-    last_modification: Timespec { tv_sec: OBJECT_MTIME_S, tv_nsec: 0 },
-};
-
-pub(crate) fn set_time(path: &str) -> Result<(), StepError> {
-    rustix::fs::utimensat(CWD, path, &TIMES, AtFlags::SYMLINK_NOFOLLOW)
-        .step_at("set the times of", path)
-}
-
-pub(crate) fn make_parents<'p>(
-    directory: &str,
-    path: &'p str,
-    made: &mut BTreeSet<&'p str>,
-) -> Result<(), StepError> {
-    let Some((parent, _)) = path.rsplit_once('/') else { return Ok(()) };
-    if made.contains(parent) {
-        return Ok(());
-    }
-    make_parents(directory, parent, made)?;
-    make_directory(&format!("{directory}/{parent}"), 0o755)?;
-    made.insert(parent);
-    Ok(())
-}
-
-fn make_directory(path: &str, mode: u32) -> Result<(), StepError> {
-    rustix::fs::mkdir(path, Mode::from_raw_mode(mode)).step_at("create directory", path)
-}
-
-fn make_file(
-    path: &str,
-    mode: u32,
-    write: impl FnOnce(&mut File) -> std::io::Result<()>,
-) -> Result<(), StepError> {
-    let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    let file = rustix::fs::open(path, flags, Mode::from_raw_mode(mode)).step_at("create", path)?;
-    let mut file = File::from(file);
-    write(&mut file).step_at("write", path)?;
-    rustix::fs::futimens(&file, &TIMES).step_at("set the times of", path)
 }
 
 fn mount_all(spec: &SandboxSpec) -> Result<(), StepError> {
@@ -191,13 +112,13 @@ fn mount_last(at: &str, what: &MountSpec) -> Result<(), StepError> {
     match what {
         MountSpec::Bind(path) => {
             // A bind of the read-only store is read-only.
-            let from = format!("{}/{path}", namespaces::STORE);
+            let from = format!("{}/{path}", mounts::STORE);
             rustix::mount::mount_bind(&from, &target).step_at("bind", &from)
         }
-        MountSpec::Host(file) => rustix::mount::mount_bind(namespaces::host_file(*file), &target)
+        MountSpec::Host(file) => rustix::mount::mount_bind(mounts::host_file(*file), &target)
             .step_at("bind the driver's", at),
         MountSpec::Devices(nodes) => {
-            let devices = if nodes.is_empty() { namespaces::DEVICES } else { own_devices(nodes)? };
+            let devices = if nodes.is_empty() { mounts::DEVICES } else { own_devices(nodes)? };
             rustix::mount::mount_bind_recursive(devices, &target).step("bind /dev")?;
             let shm = open_target(&format!("{at}/shm"))?;
             rustix::mount::mount_bind("shm", fd_path(&shm)).step("bind /dev/shm")
@@ -238,7 +159,7 @@ fn mount_proc_for_drivers(at: &str, target: &str) -> Result<(), StepError> {
         } else if kind.is_dir() {
             rustix::mount::mount("tmpfs", &place, "tmpfs", read_only, c"mode=0555,size=4k")
         } else {
-            rustix::mount::mount_bind(format!("{}/null", namespaces::DEVICES), &place)
+            rustix::mount::mount_bind(format!("{}/null", mounts::DEVICES), &place)
         };
         covered.step_at("cover", &path)?;
     }
@@ -247,10 +168,9 @@ fn mount_proc_for_drivers(at: &str, target: &str) -> Result<(), StepError> {
 
 /// Creates a directory with the usual devices and these files of the host, and returns its path.
 fn own_devices(nodes: &BTreeMap<String, u32>) -> Result<&'static str, StepError> {
-    let usual =
-        namespaces::DEVICE_NODES.map(|name| (name, format!("{}/{name}", namespaces::DEVICES)));
-    let nodes = nodes.iter().map(|(name, file)| (name.as_str(), namespaces::host_file(*file)));
-    namespaces::mount_devices(&usual.into_iter().chain(nodes).collect())?;
+    let usual = mounts::DEVICE_NODES.map(|name| (name, format!("{}/{name}", mounts::DEVICES)));
+    let nodes = nodes.iter().map(|(name, file)| (name.as_str(), mounts::host_file(*file)));
+    mounts::mount_devices(&usual.into_iter().chain(nodes).collect())?;
     Ok("dev")
 }
 
@@ -265,20 +185,16 @@ fn open_target(path: &str) -> Result<OwnedFd, StepError> {
         .step_at("find the mount point", path)
 }
 
-fn fd_path(fd: &OwnedFd) -> String {
-    format!("/proc/self/fd/{}", fd.as_raw_fd())
-}
-
 fn overlay(spec: &SandboxSpec, index: usize) -> Result<(), StepError> {
     let Some(layer) = spec.layers.get(index) else {
         return Err(rustix::io::Errno::INVAL).step("find the layer");
     };
     let lower: Vec<_> =
-        layer.lower.iter().map(|path| escape(&format!("{}/{path}", namespaces::STORE))).collect();
+        layer.lower.iter().map(|path| escape(&format!("{}/{path}", mounts::STORE))).collect();
     let options = format!(
         "lowerdir={},upperdir={work}/upper{index},workdir={work}/work{index},userxattr",
         lower.join(":"),
-        work = namespaces::WORK,
+        work = mounts::WORK,
     );
     let options = std::ffi::CString::new(options).step("encode the mount options")?;
     let flags = MountFlags::NOSUID | MountFlags::NODEV;

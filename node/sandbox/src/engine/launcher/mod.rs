@@ -15,7 +15,7 @@
 //! kills its pid namespace.
 
 mod idmap;
-pub(super) mod namespaces;
+mod namespaces;
 mod network;
 pub(super) mod probe;
 

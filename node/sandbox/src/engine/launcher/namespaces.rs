@@ -2,46 +2,25 @@
 //! mount namespace with only the store and the devices of jobs. An error in building a sandbox therefore
 //! cannot expose anything else.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{CWD, Gid, Mode, OFlags, StatVfsMountFlags, Uid};
+use rustix::fs::{CWD, Gid, Mode, OFlags, Uid};
 use rustix::io::Errno;
 use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, UnmountFlags};
 use rustix::process::DumpableBehavior;
 use rustix::thread::CapabilitySet;
 
-use crate::engine::init::{program, rootfs};
+use crate::engine::identity::{HOST_NAME, JOB_ID, NOBODY, become_user};
 use crate::engine::ipc::{Step, StepError};
+use crate::engine::mounts::{
+    DEVICE_NODES, bind_file, fd_path, host_file, kept_flags, mount_devices,
+};
 use crate::engine::process::{self, SingleThreaded};
 
-/// User and group of a job, as the job sees them.
-pub(crate) const JOB_ID: u32 = 1000;
-
-/// User and group `nobody` of the host, which the launcher of root becomes.
-pub(crate) const NOBODY: u32 = 65534;
-
-/// Host name that jobs see.
-pub(crate) const HOST_NAME: &[u8] = b"mesh";
-
-/// Mount point of the store in the launcher's root.
-pub(crate) const STORE: &str = "/store";
-/// Directory with the devices that are bound into each sandbox.
-pub(crate) const DEVICES: &str = "/dev";
-/// Directory in which a sandbox is built.
-pub(crate) const WORK: &str = "/build";
 /// Candidates for the mount point of the launcher's root while it is built. One of them exists on every
 /// machine; covering it hides nothing from other processes.
 const ROOT_CANDIDATES: [&str; 4] = ["/tmp", "/mnt", "/var", "/usr"];
-
-pub(crate) const DEVICE_NODES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
-pub(crate) const LINKS: [(&str, &str); 4] = [
-    ("fd", "/proc/self/fd"),
-    ("stdin", "/proc/self/fd/0"),
-    ("stdout", "/proc/self/fd/1"),
-    ("stderr", "/proc/self/fd/2"),
-];
 
 /// Becomes `nobody` if this process is root. The working directory stays the same, because the store may be
 /// in a directory that `nobody` cannot enter.
@@ -50,21 +29,6 @@ pub(super) fn drop_root() -> Result<(), StepError> {
         return Ok(());
     }
     become_user(NOBODY)
-}
-
-/// Takes this user and group for good.
-pub(crate) fn become_user(id: u32) -> Result<(), StepError> {
-    let (user, group) = (Uid::from_raw(id), Gid::from_raw(id));
-    rustix::thread::set_thread_groups(&[]).step("drop supplementary groups")?;
-    rustix::thread::set_thread_res_gid(group, group, group).step(format!("become group {id}"))?;
-    rustix::thread::set_thread_res_uid(user, user, user).step(format!("become user {id}"))?;
-    // Secure bits can keep capabilities across the change.
-    program::drop_capabilities().step("drop capabilities")
-}
-
-/// Returns the path of a device's file in the launcher's root.
-pub(crate) fn host_file(number: u32) -> String {
-    format!("/host/{number}")
 }
 
 /// Enters the namespaces that all sandboxes share. The working directory is the root of the store; `mapped`
@@ -186,12 +150,6 @@ fn layout(mapped: Option<OwnedFd>, host_files: &[PathBuf]) -> Result<(), StepErr
     rustix::process::chdir("/").step("enter the new root")
 }
 
-/// Returns a path that leads to the file of a descriptor.
-fn fd_path(fd: impl AsFd) -> String {
-    use std::os::fd::AsRawFd;
-    format!("/proc/self/fd/{}", fd.as_fd().as_raw_fd())
-}
-
 fn bind_store(store: impl AsFd) -> Result<(), StepError> {
     rustix::mount::mount_bind_recursive(fd_path(store), "store").step("bind the store")?;
     let flags = MountFlags::RDONLY | MountFlags::NOSUID | MountFlags::NODEV | kept_flags("store")?;
@@ -203,50 +161,4 @@ fn bind_store(store: impl AsFd) -> Result<(), StepError> {
 fn attach_store(mapped: &OwnedFd) -> Result<(), StepError> {
     let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
     rustix::mount::move_mount(mapped, "", CWD, "store", flags).step("mount the store")
-}
-
-/// Returns the flags of a mount that a remount in this user namespace must keep.
-fn kept_flags(path: &str) -> Result<MountFlags, StepError> {
-    let now = rustix::fs::statvfs(path).step_at("read the mount flags of", path)?.f_flag;
-    let pairs = [
-        (StatVfsMountFlags::RDONLY, MountFlags::RDONLY),
-        (StatVfsMountFlags::NOSUID, MountFlags::NOSUID),
-        (StatVfsMountFlags::NODEV, MountFlags::NODEV),
-        (StatVfsMountFlags::NOEXEC, MountFlags::NOEXEC),
-        (StatVfsMountFlags::NOATIME, MountFlags::NOATIME),
-        (StatVfsMountFlags::NODIRATIME, MountFlags::NODIRATIME),
-        (StatVfsMountFlags::RELATIME, MountFlags::RELATIME),
-    ];
-    let set = pairs.iter().filter(|(flag, _)| now.contains(*flag));
-    Ok(set.fold(MountFlags::empty(), |flags, (_, flag)| flags | *flag))
-}
-
-/// Binds a file at a new path, read-only. A device can still be written to; only its node cannot be changed.
-fn bind_file(source: &str, path: &str) -> Result<(), StepError> {
-    let create = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
-    rustix::fs::open(path, create, Mode::from_raw_mode(0o444)).step_at("create", path)?;
-    rustix::mount::mount_bind(source, path).step_at("bind device", path)?;
-    let read_only = MountFlags::BIND | MountFlags::RDONLY | kept_flags(path)?;
-    rustix::mount::mount_remount(path, read_only, c"").step_at("make read-only", path)
-}
-
-/// Creates `dev` in the working directory, with these devices by their relative paths.
-pub(crate) fn mount_devices(devices: &BTreeMap<&str, String>) -> Result<(), StepError> {
-    rustix::fs::mkdir("dev", Mode::from_raw_mode(0o755)).step("create /dev")?;
-    let flags = MountFlags::NOSUID | MountFlags::NOEXEC;
-    rustix::mount::mount("tmpfs", "dev", "tmpfs", flags, c"mode=0755,size=64k")
-        .step("mount /dev")?;
-    let mut made = BTreeSet::new();
-    for (name, source) in devices {
-        rootfs::make_parents("dev", name, &mut made)?;
-        bind_file(source, &format!("dev/{name}"))?;
-    }
-    for (name, target) in LINKS {
-        rustix::fs::symlink(target, format!("dev/{name}")).step_at("create link", name)?;
-    }
-    rustix::fs::mkdir("dev/shm", Mode::from_raw_mode(0o755)).step("create /dev/shm")?;
-    LINKS.iter().try_for_each(|(name, _)| rootfs::set_time(&format!("dev/{name}")))?;
-    rootfs::set_time("dev")?;
-    let read_only = MountFlags::BIND | MountFlags::RDONLY | flags;
-    rustix::mount::mount_remount("dev", read_only, c"").step("make /dev read-only")
 }

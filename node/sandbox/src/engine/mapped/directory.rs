@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{self, Read};
-use std::os::fd::BorrowedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
@@ -11,12 +11,11 @@ use mesh_store::OBJECT_MTIME_S;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps};
 use rustix::io::Errno;
 
-use super::names::{
-    CALL_COUNT, CALLS, DECLINED, LIBRARY, LOOKUPS, ROOT, STARTED, STARTING, STARTS,
-};
+use super::names::{CALLS, DECLINED, LIBRARY, LOOKUPS, ROOT, STARTED, STARTING, STARTS};
 use super::questions::Questions;
 use super::{calls, links};
-use crate::engine::init::{lookups, rootfs};
+use crate::engine::entries;
+use crate::engine::init::{Walls, lookups};
 use crate::engine::ipc::{EntrySpec, SandboxSpec, Step, StepError};
 use crate::engine::merged::{self, COPY_BYTES_MAX, Item, Merged, PARENT, Unprotected};
 
@@ -28,7 +27,7 @@ const MAPPER: &[u8] = &[];
 /// Maximum size of the file that counts the starts of programs.
 const STARTS_BYTES_MAX: u64 = 64 << 20;
 
-pub(crate) struct JobDirectory {
+pub(super) struct JobDirectory {
     root: PathBuf,
     /// The directories that are read-only in a sandbox. The mapper protects them only if the file system keeps nanoseconds.
     read_only: Unprotected,
@@ -36,7 +35,7 @@ pub(crate) struct JobDirectory {
     escape: Option<PathBuf>,
     /// The starts of programs, as far as they are not checked yet.
     starts: fs::File,
-    pub(crate) questions: Questions,
+    questions: Questions,
     /// The log of lookups, which the program inherits.
     _lookups: Option<fs::File>,
 }
@@ -119,7 +118,7 @@ impl JobDirectory {
                     }
                 }
             };
-            rootfs::create(&full, entry, small_files, ".")?;
+            entries::create(&full, entry, small_files, ".")?;
             directories.extend(item.is_directory().then_some((full, is_writable)));
         }
         // Only now, because creating an entry changes the time of its directory.
@@ -144,7 +143,7 @@ impl JobDirectory {
     }
 
     /// Fails with what the job has done, if its result may not be that of a sandbox.
-    pub(crate) fn check(&mut self) -> Result<(), String> {
+    pub(super) fn examine(&mut self) -> Result<(), String> {
         if let Some(link) = &self.escape {
             return Err(format!("has a link that may lead out of its root: /{}", link.display()));
         }
@@ -171,7 +170,7 @@ impl JobDirectory {
     }
 
     /// Gives the links in the outputs the targets that the job has chosen. Fails if an output is not in the root.
-    pub(crate) fn release(&self, spec: &SandboxSpec) -> Result<(), String> {
+    fn release(&self, spec: &SandboxSpec) -> Result<(), String> {
         let places =
             || spec.outputs.iter().filter_map(|it| fs::canonicalize(spec.place_of(it)).ok());
         let directories =
@@ -202,5 +201,21 @@ impl JobDirectory {
             }
         }
         Ok(())
+    }
+}
+
+impl Walls for JobDirectory {
+    fn sources(&self, is_frozen: bool) -> Vec<&OwnedFd> {
+        // A stopped process would not finish its question.
+        Vec::from_iter((!is_frozen).then_some(&self.questions.listener))
+    }
+
+    fn serve(&mut self, [question, _]: [bool; 2]) -> Result<(), String> {
+        if question { self.questions.answer() } else { Ok(()) }
+    }
+
+    fn check(&mut self, spec: &SandboxSpec, has_ended: bool) -> Result<(), String> {
+        self.examine()?;
+        if has_ended { self.release(spec) } else { Ok(()) }
     }
 }

@@ -13,8 +13,6 @@ mod calls;
 mod code;
 mod directory;
 mod links;
-#[path = "../../../mapper/names.rs"]
-pub(super) mod names;
 mod questions;
 mod start;
 
@@ -24,14 +22,14 @@ use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::Resource;
 
-pub(super) use self::directory::JobDirectory;
+use self::directory::JobDirectory;
 use super::cgroup::LauncherCgroups;
 use super::init::processes::JobProcesses;
 use super::init::program::{Program, set_limit};
-use super::init::{Init, JobFds, Walls};
+use super::init::{Init, JobFds};
 use super::ipc::{self, SandboxEvent, Step, StepError, report};
 use super::process::{self, SingleThreaded};
-use super::{merged, pipe};
+use super::{mapper_names as names, merged, pipe};
 
 pub(super) struct MappedLauncher(SingleThreaded);
 
@@ -84,7 +82,7 @@ impl MappedLauncher {
             Err(error) => return report(&socket, error),
         };
         let Ok(Some(_)) = ipc::receive::<()>(&socket) else { return };
-        if let Err(what) = directory.check() {
+        if let Err(what) = directory.examine() {
             // A send fails only if the engine has cancelled the job.
             let _ = ipc::send(&socket, &SandboxEvent::Declined(what), &[]);
             return;
@@ -105,8 +103,13 @@ impl MappedLauncher {
             };
             // Fails if the child has already done that, and has executed its program.
             let _ = rustix::process::setpgid(Some(pid), Some(pid));
-            let (processes, walls) = (processes.led_by(pid), Walls::Mapped(directory));
-            Ok(Init::new(&group, events, pid.as_raw_nonzero().get(), processes, walls))
+            Ok(Init::new(
+                &group,
+                events,
+                pid.as_raw_nonzero().get(),
+                processes.led_by(pid),
+                directory,
+            ))
         };
         match start() {
             // After an error, the engine sees the end of the socket.

@@ -23,9 +23,9 @@ const PATIENCE: Duration = Duration::from_secs(10);
 
 const QUESTION_BYTES_MAX: u64 = 4096;
 
-pub(crate) struct Questions {
+pub(super) struct Questions {
     /// Readable when a process has a question.
-    pub(crate) listener: OwnedFd,
+    pub(super) listener: OwnedFd,
     root: PathBuf,
     /// For each relative path that came from the store, its path there, which stands for its content.
     stored: BTreeMap<PathBuf, PathBuf>,
@@ -42,7 +42,7 @@ impl Questions {
     }
 
     /// Answers one question, or fails with the reason to decline the job.
-    pub(crate) fn answer(&self) -> Result<(), String> {
+    pub(super) fn answer(&self) -> Result<(), String> {
         // The process may have been killed, here and below.
         let Ok((mut stream, [kind, offset, length], path)) = self.receive() else { return Ok(()) };
         let answer = match (kind as usize, path.strip_prefix(&self.root)) {

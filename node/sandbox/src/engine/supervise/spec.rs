@@ -9,9 +9,9 @@ use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{Platform, Thunk};
 
 use super::cache::{CachedStore, SmallFiles};
-use crate::devices::DeviceEdits;
 use crate::engine::SandboxOptions;
 use crate::engine::ipc::{self, EntrySpec, LayerSpec, MountSpec, OtherFiles, SandboxSpec};
+use crate::plan::devices::DeviceEdits;
 use crate::plan::{COPY_FILE_BYTES, Entry, ExecPlan, Layer, MountKind, PlanError};
 use crate::{BoxError, EngineError};
 

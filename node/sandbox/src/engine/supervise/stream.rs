@@ -13,7 +13,7 @@ use rustix::io::Errno;
 use rustix::pipe::PipeFlags;
 
 use crate::EngineError;
-use crate::engine::launcher::namespaces::NOBODY;
+use crate::engine::identity::NOBODY;
 
 /// One of the job's output streams. The default is a closed one.
 #[derive(Default)]
