@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use zstd::bulk::Decompressor;
 
-use crate::view::identity::FileStamp;
+use crate::identity::FileStamp;
 
 /// Directory of the entries in the home.
 const DIRECTORY: &str = "scans";

@@ -22,6 +22,7 @@ mod command;
 mod context;
 mod diagnostics;
 mod disk_cache;
+mod identity;
 mod lex;
 mod link;
 pub mod manual_links;
@@ -47,6 +48,7 @@ pub use command::{CommandError, CommandLine, ImageRoot, PlannedCommand, Undeclar
 pub use context::second_key::KeyParts;
 use context::{Caches, Context, HeaderDiscovery};
 pub use diagnostics::{DiagnosticFormat, StaleObject, TerminalInfo};
+pub use identity::Inode;
 pub use model::{JOBSERVER, width_argument};
 pub use overwrite::{OverwriteMode, has_default_acl};
 pub use path_binding::{
@@ -62,7 +64,6 @@ pub use tool::{
 };
 pub use toolchain::closure::{is_general_library, likely_libraries};
 pub use toolchain::elf::{libraries_of, loaded_length, loader_of, uses_origin};
-pub use view::identity::Inode;
 pub use view::store_files::{StoreFiles, regular_file};
 
 /// All frontends and their caches. All threads of a build share one instance.

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::fs::Metadata;
 use std::path::{Component, Path, PathBuf};
 
-use crate::view::identity::Inode;
+use crate::identity::Inode;
 
 /// A tool that has a model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -1,13 +1,12 @@
-//! Parts of a call: options, response files and environment variables.
+//! Parsers for the arguments of tools. They read no file and start no program.
 
 pub(crate) mod archiver;
 pub(crate) mod assembler;
 pub(crate) mod colours;
-pub(crate) mod environment;
-pub(crate) mod locale;
 pub(crate) mod location;
 pub(crate) mod options;
 pub(crate) mod outputs;
-pub(crate) mod response;
+pub(crate) mod preprocessing;
+mod recording;
 pub(crate) mod rustc;
 pub(crate) mod table;

@@ -2,7 +2,7 @@
 //! I/O.
 
 use super::assembler;
-use super::location;
+use super::recording;
 use super::table::{self, Form, Meaning, PATH_LIKE};
 use crate::reason::{LocalReason, PlanResult};
 
@@ -529,7 +529,7 @@ pub(crate) fn are_plain_specs(text: &str) -> bool {
     let is_plain = |word: &str| {
         let Some(((.., meaning), _)) = table::row(word) else { return word == "--mlink-relax" };
         match meaning {
-            M::Plain => plain(word).is_ok() && !location::may_write_path(word),
+            M::Plain => plain(word).is_ok() && !recording::may_write_path(word),
             M::Search | M::LinkPlain | M::LinkValue | M::Library | M::LibraryDirectory => true,
             meaning if meaning.is_for_preprocessor() => true,
             _ => false,

@@ -4,7 +4,6 @@
 //! tool has a model, the files that the model knows of are added, and the thunk is the same as that
 //! of a build with this call.
 
-pub(crate) mod directory;
 mod program;
 mod runtime;
 mod variables;
@@ -19,6 +18,7 @@ use mesh_protocol::thunk::{Devices, Isolation, Source, Thunk};
 use mesh_protocol::time::Span;
 use thiserror::Error;
 
+use crate::context::directory::{self, DirectoryKind};
 use crate::context::{Caches, Context, Draft};
 use crate::model;
 use crate::overwrite::{OutputKind, OverwriteMode};
@@ -28,7 +28,6 @@ use crate::tool::Tool;
 use crate::toolchain::closure::Closure;
 use crate::view::join;
 use crate::view::listing::EntryKind;
-use directory::DirectoryKind;
 
 /// Command with its inputs, outputs and limits.
 #[derive(Debug, Clone, Default)]

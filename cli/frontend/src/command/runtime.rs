@@ -6,8 +6,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::directory::{self, DirectoryKind};
 use crate::context::Context;
+use crate::context::directory::{self, DirectoryKind};
 use crate::reason::{LocalReason, PlanResult};
 use crate::toolchain::probe::QueryOutput;
 

@@ -11,9 +11,9 @@ mod locale;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::directory::{self, DirectoryKind};
 use super::program;
 use crate::context::Context;
+use crate::context::directory::{self, DirectoryKind};
 use crate::reason::{FrontendError, LocalReason, PlanResult, is_of_sandbox};
 use crate::toolchain::closure::loader_directories;
 

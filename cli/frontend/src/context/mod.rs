@@ -1,13 +1,16 @@
 //! State that all models need while they plan one call.
 
 mod absolute_includes;
+pub(crate) mod directory;
 mod embedded;
 mod installations;
 pub(crate) mod layout;
 pub(crate) mod precompiled;
 pub(crate) mod second_key;
 mod secrets;
+pub(crate) mod sysroot;
 pub(crate) mod texts;
+pub(crate) mod words;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,18 +31,16 @@ use crate::call::location::FileNameUses;
 use crate::diagnostics::DiagnosticFormat;
 use crate::disk_cache::DiskCache;
 use crate::lex::tokens::Symbols;
-use crate::link::crates::ContentCache;
 use crate::overwrite::{self, OutputKind, OverwriteMode};
 use crate::path_binding::{PathBinding, PathMapping, PathUse};
 use crate::plan::{Call, FileSource, Files, PlannedOutput, PlannedThunk, Settings};
 use crate::reason::{LocalReason, PlanResult, check_process_file, is_of_sandbox};
-use crate::scan::evaluation::dialect::Dialects;
 use crate::tool::is_program;
 use crate::toolchain::closure::{Closure, Closures, Roots};
 use crate::toolchain::debug_format::DebugFormats;
+use crate::toolchain::dialect::Dialects;
 use crate::toolchain::prefix::Prefixes;
-use crate::toolchain::probe::{Prober, QueryCache};
-use crate::toolchain::sysroot::SysrootCache;
+use crate::toolchain::probe::{Prober, QueryCache, Trials};
 use crate::turns::Turns;
 use crate::view::listing::{DirectoryCache, EntryKind};
 use crate::view::trees::TreeStore;
@@ -59,12 +60,11 @@ pub(crate) struct Caches {
     pub(crate) queries: QueryCache,
     pub(crate) closures: Closures,
     pub(crate) trees: TreeStore,
-    pub(crate) contents: ContentCache,
-    pub(crate) sysroots: SysrootCache,
+    sysroots: sysroot::SysrootCache,
     pub(crate) expansions: Turns,
     prefixes: Prefixes,
     inherited_secrets: secrets::Inherited,
-    texts: texts::Texts,
+    pub(crate) texts: texts::Texts,
     pub(crate) essences: Essences,
     pub(crate) symbols: Symbols,
     pub(crate) dialects: Dialects,
@@ -269,6 +269,15 @@ impl<'a> Context<'a> {
         }
     }
 
+    /// Returns a runner for trials of the program.
+    pub(crate) fn trials(&self) -> Trials<'_> {
+        Trials {
+            prober: self.prober(),
+            program: &self.program,
+            directory: &self.call.working_directory,
+        }
+    }
+
     /// Returns the value of a variable, unless it is empty.
     pub(crate) fn variable(&self, name: &str) -> Option<&'a str> {
         self.call.environment.get(name).map(String::as_str).filter(|value| !value.is_empty())
@@ -290,6 +299,13 @@ impl<'a> Context<'a> {
         }
         let file = self.view.add(&resolved, false)?;
         Ok((resolved, file))
+    }
+
+    /// Adds a file from which a compiler takes options, and returns its text.
+    pub(crate) fn configuration(&mut self, path: &str) -> PlanResult<String> {
+        let (resolved, _) = self.input(path)?;
+        self.configuration_files.insert(resolved.real.clone());
+        Ok(String::from_utf8_lossy(&self.view.read(&resolved.real)?).into_owned())
     }
 
     /// Adds a file that exists only in the sandbox.

@@ -11,8 +11,8 @@ use mesh_protocol::disclosure::{Withheld, assignments};
 use mesh_store::files;
 use mesh_store::privacy::{is_tool_state, is_tracked};
 
+use super::words::Words;
 use super::{Context, Draft};
-use crate::link::crates::Words;
 use crate::reason::{LocalReason, PlanResult};
 use crate::view::View;
 

@@ -10,6 +10,7 @@ use mesh_protocol::thunk::Source;
 use parking_lot::RwLock;
 
 use super::Context;
+use crate::lex::crate_metadata::{CrateHash, Suffix};
 use crate::lex::has_include_macros::{self, Uses};
 use crate::lex::macros::{self, Macros};
 use crate::lex::nasm::{self, NasmDirectives};
@@ -23,7 +24,7 @@ pub(crate) type ByContent<K, T> = RwLock<HashMap<(ValueName, K), Arc<T>>>;
 
 /// The caches of one build.
 #[derive(Debug, Default)]
-pub(super) struct Texts {
+pub(crate) struct Texts {
     directives: ByContent<SourceSyntax, Directives>,
     macros: ByContent<SourceSyntax, Macros>,
     nasm: ByContent<SourceSyntax, NasmDirectives>,
@@ -32,6 +33,10 @@ pub(super) struct Texts {
     pub(super) moved: ByContent<(), Option<super::absolute_includes::Moved>>,
     /// Without and with the text between the directives.
     outlines: [ByContent<SourceSyntax, Outline>; 2],
+    pub(super) words: ByContent<Arc<[Vec<u8>]>, BTreeSet<usize>>,
+    pub(crate) crate_suffixes: ByContent<(), BTreeSet<Suffix>>,
+    pub(crate) crate_hashes: ByContent<(), Option<CrateHash>>,
+    pub(crate) mapped_crates: ByContent<(), bool>,
 }
 
 impl Context<'_> {

@@ -5,6 +5,7 @@
 //! bytes needs [further passes](mod@readings).
 
 pub(crate) mod conditions;
+pub(crate) mod crate_metadata;
 pub(crate) mod fortran;
 pub(crate) mod has_include_macros;
 pub(crate) mod macros;

@@ -5,7 +5,7 @@ use std::collections::{HashSet, VecDeque};
 use std::path::Path;
 
 use super::ldargs::{Item, LinkLine};
-use super::{ldscript, thin_archive};
+use super::{ldscript, read_head, thin_archive};
 use crate::context::Context;
 use crate::own_paths::neutral_root;
 use crate::path_binding::PathBinding;
@@ -318,10 +318,4 @@ fn expand(directory: &str, origin: &str, is_64_bit: bool) -> String {
         _ => part.to_owned(),
     });
     if directory.is_empty() { ".".to_owned() } else { Vec::from_iter(parts).join("/") }
-}
-
-/// Reads the first bytes of a file, and returns their number.
-pub(crate) fn read_head(path: &str, head: &mut [u8; 8]) -> usize {
-    use std::io::Read as _;
-    std::fs::File::open(path).and_then(|mut file| file.read(head)).unwrap_or(0)
 }

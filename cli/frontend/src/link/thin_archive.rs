@@ -4,7 +4,7 @@
 use mesh_protocol::thunk::{Source, Thunk};
 use object::read::archive::ArchiveFile;
 
-use super::libraries::read_head;
+use super::read_head;
 use crate::call::archiver;
 use crate::context::Context;
 use crate::plan::FileSource;

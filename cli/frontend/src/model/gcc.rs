@@ -26,11 +26,10 @@ use std::sync::atomic::Ordering;
 use mesh_protocol::relocation::{CLANG_DEPENDENCIES, DEPENDENCIES, PREPROCESSED};
 use rustix::fs::Access;
 
+use super::environment::{ToolClass, environment, logical_directory};
 use super::option_test::{self, OutputPlace};
-use super::{check_probe, check_temporary};
+use super::{check_probe, check_temporary, locale};
 use crate::call::colours::{self, Colours};
-use crate::call::environment::{ToolClass, environment, logical_directory};
-use crate::call::locale;
 use crate::call::location;
 use crate::call::options::{self, Invocation, Language, Mode, STANDARD_INPUT};
 use crate::call::outputs::{self, Expected};

@@ -1,30 +1,32 @@
-//! Models of the tools. Each tool has its own file.
+//! Models of the tools. Each tool has its own file, and so has each part of a call that several tools share.
 
 mod ar;
 mod r#as;
 mod configure_probe;
+mod environment;
 mod family;
 pub(crate) mod gcc;
 mod ld;
+mod locale;
 mod nasm;
 mod nm;
 mod objcopy;
 mod option_test;
 mod plugins;
 mod ranlib;
+mod response;
 mod rustc;
 mod strip;
 mod version;
 
-use crate::call::environment::{ToolClass, environment};
 use crate::call::location::compresses;
-use crate::call::response;
 use crate::context::{Context, Draft};
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 use crate::tool::{Tool, is_linter};
 use crate::toolchain::probe::ToolBinary;
 use configure_probe::{check_place, check_probe, check_temporary};
+use environment::{ToolClass, environment};
 pub(crate) use rustc::installation_maps;
 pub use rustc::{JOBSERVER, width_argument};
 

@@ -11,6 +11,7 @@ mod expansion;
 mod native;
 mod notes;
 mod paths;
+mod sights;
 mod sources;
 mod tokens;
 mod width;
@@ -27,13 +28,13 @@ pub(crate) use self::paths::installation_maps;
 pub use self::width::width_argument;
 use super::gcc;
 use crate::call::rustc::{Arguments, Product, library_name, parse, remove_incremental};
+use crate::context::sysroot;
 use crate::context::{Context, Draft};
 use crate::link::crates;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 use crate::toolchain::closure::{is_loadable, loader_directories};
-use crate::toolchain::sysroot;
 
 /// Variable with the directory of the package. Cargo sets it.
 const PACKAGE: &str = "CARGO_MANIFEST_DIR";

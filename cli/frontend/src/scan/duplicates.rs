@@ -10,10 +10,10 @@ use std::rc::Rc;
 use foldhash::{HashMap, HashSet};
 use mesh_protocol::name::ValueName;
 
+use crate::identity::Inode;
 use crate::lex::Directives;
 use crate::reason::{LocalReason, PlanResult};
 use crate::view::View;
-use crate::view::identity::Inode;
 
 /// The contents that a scan has reached.
 #[derive(Debug, Default)]

@@ -28,9 +28,10 @@ use crate::context::Context;
 use crate::lex::{Directives, SourceSyntax};
 use crate::path_binding::PathMapping;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
+use crate::toolchain::dialect::{Preprocessor, check_fixed_time};
 use crate::view::{DirId, View, is_below};
 pub(crate) use built_ins::BuiltIns;
-use evaluation::{Preprocessor, Watch, evaluate};
+use evaluation::{Watch, evaluate};
 use finder::{Finder, Log};
 use follow::{Method, follow};
 
@@ -245,7 +246,7 @@ impl Findings {
         if let Some((file, is_date)) = self.with_clock.filter(|_| uses(BuiltIns::CLOCK)) {
             let macro_name = if is_date { "__DATE__" } else { "__TIME__" };
             context.variable("SOURCE_DATE_EPOCH").ok_or(LocalReason::Clock { macro_name, file })?;
-            evaluation::dialect::check_fixed_time(context)?;
+            check_fixed_time(&context.trials())?;
         }
         context.names_clock |= self.names_clock;
         context.has_relative_paths |= self.has_relative_line;

@@ -19,10 +19,10 @@ use parking_lot::Mutex;
 use super::elf::{self, Needs};
 use super::general_libraries::{self, Part};
 use super::prefix::Prefixes;
+use crate::identity::FileStamp;
 use crate::plan::Files;
 use crate::reason::{LocalReason, PlanResult};
 use crate::view::View;
-use crate::view::identity::FileStamp;
 use crate::view::listing::DirectoryCache;
 use crate::view::trees::TreeStore;
 

@@ -5,9 +5,8 @@ use mesh_protocol::name::Digest;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::probe::ToolBinary;
+use super::probe::{ToolBinary, Trials};
 use crate::call::options::Invocation;
-use crate::context::Context;
 use crate::own_paths::{self, neutral_root};
 
 /// Option for assemblers that compress debug information by default.
@@ -30,7 +29,8 @@ pub(crate) type DebugFormats = Mutex<HashMap<Digest, DebugFormat>>;
 
 /// Returns the format for the target and the options of a call.
 pub(crate) fn of(
-    context: &Context<'_>,
+    known: &DebugFormats,
+    trials: &Trials<'_>,
     compiler: &ToolBinary,
     call: &Invocation,
     words: &[String],
@@ -40,32 +40,33 @@ pub(crate) fn of(
         call.search_flags.iter().filter(|it| !it.trim_start_matches('-').starts_with("std"));
     let format = words.iter().filter(|it| it.starts_with("-g") || it.ends_with("-integrated-as"));
     let options = Vec::from_iter(target.chain(format).map(String::as_str));
-    let key =
-        Digest::of(format!("debug format {:?}", (compiler, &options, &context.path)).as_bytes());
+    let key = Digest::of(
+        format!("debug format {:?}", (compiler, &options, trials.prober.path)).as_bytes(),
+    );
     let find = || {
-        let format = match is_readable(context, &options)? {
+        let format = match is_readable(trials, &options)? {
             true => DebugFormat::Readable,
-            false => match is_readable(context, &[&options[..], &[UNCOMPRESSED]].concat()) {
+            false => match is_readable(trials, &[&options[..], &[UNCOMPRESSED]].concat()) {
                 Some(true) => DebugFormat::Compressed,
                 _ => DebugFormat::Opaque,
             },
         };
-        context.disk_cache().put(key, &format);
+        trials.prober.disk_cache.put(key, &format);
         Some(format)
     };
-    let recall = || context.disk_cache().get(key).or_else(find).unwrap_or(DebugFormat::Opaque);
-    *context.caches.debug_formats.lock().entry(key).or_insert_with(recall)
+    let recall = || trials.prober.disk_cache.get(key).or_else(find).unwrap_or(DebugFormat::Opaque);
+    *known.lock().entry(key).or_insert_with(recall)
 }
 
 /// Returns `None` if the trial fails.
-fn is_readable(context: &Context<'_>, options: &[&str]) -> Option<bool> {
+fn is_readable(trials: &Trials<'_>, options: &[&str]) -> Option<bool> {
     let directory = tempfile::tempdir().ok()?;
     let place = directory.path().to_str()?;
     let (source, object) = (format!("{place}/a.c"), format!("{place}/a.o"));
     std::fs::write(&source, "int f(void) { return 0; }\n").ok()?;
     let map = format!("-fdebug-prefix-map={place}={}", neutral_root());
     let arguments = [options, &["-g", "-w", &map, "-c", "-xc", &source, "-o", &object]].concat();
-    context.prober().run(&context.program, &arguments, &context.call.working_directory).ok()?;
+    trials.run(&arguments)?;
     let mut bytes = mesh_store::files::read(object.as_ref(), OBJECT_BYTES_MAX).ok()?;
     Some(own_paths::in_file(&mut bytes, "/p") && !own_paths::is_left(&bytes))
 }

@@ -2,10 +2,10 @@
 
 pub(crate) mod closure;
 pub(crate) mod debug_format;
+pub(crate) mod dialect;
 pub(crate) mod elf;
 mod general_libraries;
 pub(crate) mod native;
 mod packaged;
 pub(crate) mod prefix;
 pub(crate) mod probe;
-pub(crate) mod sysroot;

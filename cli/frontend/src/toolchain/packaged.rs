@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::closure::is_script;
+use crate::identity::FileStamp;
 use crate::tool::Tool;
-use crate::view::identity::FileStamp;
 
 /// Files or directories that change with each package of dpkg, rpm, pacman and apk.
 const DATABASES: &[&str] = &[

@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 
 use super::packaged;
 use crate::disk_cache::DiskCache;
+use crate::identity::FileStamp;
 use crate::lex::Directives;
 use crate::reason::{LocalReason, PlanResult};
-use crate::view::identity::FileStamp;
 
 /// Program file in its current version.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -180,6 +180,24 @@ impl Prober<'_> {
         let output = self.ask(tool, arguments)?;
         Ok(output.success.then(|| output.stdout.trim_end().to_owned()).filter(|l| !l.is_empty()))
     }
+}
+
+/// Runs the compiler of a call on generated sources, in the directory of that call and without the cache.
+pub(crate) struct Trials<'a> {
+    pub(crate) prober: Prober<'a>,
+    pub(crate) program: &'a Path,
+    pub(crate) directory: &'a Path,
+}
+
+impl Trials<'_> {
+    pub(crate) fn run(&self, arguments: &[&str]) -> Option<QueryOutput> {
+        self.prober.run(self.program, arguments, self.directory).ok()
+    }
+}
+
+/// Returns the rest of each line with this beginning.
+pub(crate) fn named_after<'t>(beginning: &'t str, text: &'t str) -> impl Iterator<Item = &'t str> {
+    text.lines().filter_map(move |line| line.strip_prefix(beginning))
 }
 
 /// Splits a line that `-###` printed into its arguments: at blanks, unless they are in double

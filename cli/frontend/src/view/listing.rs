@@ -11,7 +11,7 @@ use std::time::Duration;
 use foldhash::HashMap;
 use parking_lot::{Mutex, RwLock};
 
-use super::identity::FileStamp;
+use crate::identity::FileStamp;
 
 /// Type of a directory entry. Links are not followed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,7 +6,6 @@
 //! file in the sandbox.
 
 mod build_directory;
-pub(crate) mod identity;
 pub(crate) mod listing;
 pub(crate) mod store_files;
 pub(crate) mod trees;

@@ -13,7 +13,7 @@ use mesh_protocol::thunk::{OutputObject, Source, Thunk};
 use mesh_store::{Store, StoreError};
 use parking_lot::RwLock;
 
-use super::identity::{FileStamp, Inode};
+use crate::identity::{FileStamp, Inode};
 use crate::plan::{FileSource, Files, ReadError};
 
 /// [`Files`] that adds every named file to a store.

@@ -5,31 +5,11 @@ pub(crate) mod prefix_maps;
 use mesh_protocol::relocation::{Installations, Relocation};
 
 use super::options::{Invocation, Mode};
+use super::recording::{DERIVING, is_recording};
 use super::table::{self, Meaning};
 use crate::path_binding::{PathBinding, PathMapping};
 use crate::view::is_below;
 use prefix_maps::{DEBUG_MAPS, MACRO_MAPS, is_mapped};
-
-/// Options that write the path of the project into the output, or data that depends on it.
-const RECORDING: &[&str] = &[
-    "-fprofile-generate",
-    "-fprofile-arcs",
-    "-fprofile-instr-generate",
-    "-fprofile-update",
-    // The name of a profile contains the path of its object.
-    "-fprofile-use",
-    "-MJ",
-    "-fcoverage-mapping",
-    "-funique-internal-linkage-names",
-    // These compare a part of the path.
-    "-finstrument-functions-exclude-file-list=",
-    "-fprofile-filter-files=",
-    "-fprofile-exclude-files=",
-];
-
-/// Options with which a compiler may write a part or a hash of a source's path, or pack it into bits. No search of the
-/// output would find that.
-const DERIVING: &[&str] = &["-fsanitize", "-emit-llvm", "-fembed-bitcode", "-fpseudo-probe"];
 
 /// Linker options whose value is written into the output.
 const RECORDING_LINK: &[&str] = &["-soname", "-h", "-Map", "--Map"];
@@ -177,15 +157,6 @@ pub(crate) fn uses_installation(
         || call.has_fortran_source()
         || call.defines.iter().any(|it| installations.are_in(it))
         || !call.sources.is_empty() && words.iter().any(hides)
-}
-
-/// Returns true for an option with which the output may depend on the path of the project.
-pub(crate) fn may_write_path(word: &str) -> bool {
-    word.starts_with("-g") || is_recording(word) || DERIVING.iter().any(|it| word.starts_with(it))
-}
-
-fn is_recording(word: &str) -> bool {
-    RECORDING.iter().any(|name| word.starts_with(name))
 }
 
 /// Returns true if the compiler may use the path of its working directory, which it takes from `PWD`. With

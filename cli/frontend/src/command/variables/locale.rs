@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::{PassedVariables, add_file, value};
-use crate::command::directory::{self, DirectoryKind};
 use crate::context::Context;
+use crate::context::directory::{self, DirectoryKind};
 use crate::reason::PlanResult;
 use crate::toolchain::closure::loader_directories;
 

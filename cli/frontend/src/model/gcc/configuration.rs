@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use super::{CompilerKind, specs};
 use crate::call::options::{Invocation, Mode, SYSROOT};
-use crate::call::response;
 use crate::context::Context;
+use crate::model::response;
 use crate::reason::{LocalReason, PlanResult};
 use crate::scan::search::{self, SearchLanguage};
-use crate::toolchain::probe::ToolBinary;
+use crate::toolchain::probe::{ToolBinary, named_after};
 
 /// Default sysroot of clang for machines without a system, relative to the directory of its file.
 const RUNTIMES: &str = "../lib/clang-runtimes";
@@ -114,17 +114,6 @@ pub(super) fn check_target(
     Ok(())
 }
 
-pub(super) fn named_after<'t>(beginning: &'t str, text: &'t str) -> impl Iterator<Item = &'t str> {
-    text.lines().filter_map(move |line| line.strip_prefix(beginning))
-}
-
-/// Adds a file, and returns its text.
-pub(super) fn read(context: &mut Context<'_>, path: &str) -> PlanResult<String> {
-    let (resolved, _) = context.input(path)?;
-    context.configuration_files.insert(resolved.real.clone());
-    Ok(String::from_utf8_lossy(&context.view.read(&resolved.real)?).into_owned())
-}
-
 /// Appends the options of a configuration file to `words`, and the files that it has read to `files`.
 fn read_options(
     context: &mut Context<'_>,
@@ -136,7 +125,7 @@ fn read_options(
     files.push(context.call.working_directory.join(path));
     let directory =
         Path::new(path).parent().filter(|_| files.len() <= FILES_MAX).ok_or_else(unmodelled)?;
-    for word in options_in(&read(context, path)?, directory) {
+    for word in options_in(&context.configuration(path)?, directory) {
         match word.strip_prefix('@') {
             Some(name) => {
                 read_options(context, &directory.join(name).to_string_lossy(), words, files)?;

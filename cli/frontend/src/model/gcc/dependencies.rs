@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use super::headers::preprocessing;
 use crate::call::options::{self, Mode};
+use crate::call::preprocessing::preprocessing;
 use crate::call::table;
 use crate::context::Context;
 

@@ -6,10 +6,10 @@ use super::{
     CompilerKind, clang_installation, configuration, gcc_file, is_launcher, program, require_found,
 };
 use crate::call::options::{self, Invocation};
-use crate::call::response;
 use crate::context::Context;
 use crate::link::ldargs;
 use crate::model::ld;
+use crate::model::response;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::reason::{LocalReason, PlanResult};
 use crate::tool::Tool;

@@ -10,9 +10,9 @@ use mesh_protocol::relocation::CLANG_DEPENDENCIES;
 
 use super::configuration::{self, Configured};
 use super::{CompilerKind, clang_installation, headers, is_launcher, with_configured};
-use crate::call::environment::{ToolClass, environment, logical_directory};
 use crate::call::options::{self, Invocation, Language, Mode, Modules, USES_MODULES};
 use crate::context::{Context, Draft};
+use crate::model::environment::{ToolClass, environment, logical_directory};
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};

@@ -156,7 +156,13 @@ impl Compile<'_> {
         if is_opaque {
             DebugFormat::Opaque
         } else {
-            debug_format::of(context, compiler, call, words)
+            debug_format::of(
+                &context.caches.debug_formats,
+                &context.trials(),
+                compiler,
+                call,
+                words,
+            )
         }
     }
 }

@@ -3,18 +3,18 @@
 use mesh_protocol::name::Digest;
 
 use super::ask_place;
-use super::headers::writes_files;
 use crate::call::options::Invocation;
+use crate::call::preprocessing::writes_files;
 use crate::call::table::{self, Meaning};
 use crate::context::Context;
+use crate::identity::FileStamp;
 use crate::lex::SourceSyntax;
 use crate::lex::macros::directive_of_option;
 use crate::scan::Unit;
-use crate::scan::evaluation::Preprocessor;
 use crate::scan::search::SearchLanguage;
+use crate::toolchain::dialect::Preprocessor;
 use crate::toolchain::native;
 use crate::toolchain::probe::ToolBinary;
-use crate::view::identity::FileStamp;
 
 /// Options that change the tokens of directives, or their meaning.
 const OTHER_RULES: &[&str] = &[

@@ -3,15 +3,14 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use super::configuration::{named_after, read};
-use super::headers::preprocessing;
 use crate::call::options::{self, Invocation, Language, Mode, SYSROOT};
+use crate::call::preprocessing::preprocessing;
 use crate::call::table::{self, Meaning};
 use crate::context::Context;
 use crate::model::option_test::NOTHING;
 use crate::path_binding::PathBinding;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
-use crate::toolchain::probe::{self, ToolBinary};
+use crate::toolchain::probe::{self, ToolBinary, named_after};
 
 /// Parts of the names of specs that concern only the linker. The driver shows their effect with `-###`.
 const LINK_SPECS: &[&str] = &["link", "lib", "startfile", "endfile"];
@@ -32,7 +31,7 @@ pub(super) fn add(
 ) -> PlanResult<bool> {
     // The driver must not get a placeholder.
     for path in call.specs.iter().filter(|path| path.starts_with('/')) {
-        read(context, path)?;
+        context.configuration(path)?;
     }
     let query = |last| Vec::from_iter(call.search_flags.iter().map(String::as_str).chain([last]));
     let searched = context.prober().ask(compiler, &query("-print-search-dirs"))?;
@@ -53,7 +52,7 @@ pub(super) fn add(
             if !path.starts_with('/') {
                 return Err(unmodelled_specs(path));
             }
-            let text = read(context, path)?;
+            let text = context.configuration(path)?;
             if !call.sources.is_empty() || call.link_time {
                 adds_options |= check_compiles(context, compiler, path, &text)?;
             }

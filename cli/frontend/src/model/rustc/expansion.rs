@@ -15,7 +15,7 @@ use std::process::Command;
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use super::paths::Sights;
+use super::sights::Sights;
 use crate::call::rustc::without_emits;
 use crate::context::Context;
 use crate::reason::{LocalReason, PlanResult};

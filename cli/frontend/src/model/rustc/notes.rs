@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::OF_THE_COMPILER;
 use super::expansion::{Reads, other_module_file};
-use super::paths::Sights;
+use super::sights::Sights;
 use crate::context::Context;
 
 /// Maximum number of keys of one call.

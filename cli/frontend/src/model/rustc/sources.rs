@@ -16,13 +16,13 @@ use mesh_store::{files, times};
 
 use super::expansion::{self, GUARD, Reads, other_module_file};
 use super::notes::Notes;
-use super::{OF_THE_COMPILER, paths, tokens};
+use super::{OF_THE_COMPILER, sights, tokens};
 use crate::call::rustc::Arguments;
 use crate::context::Context;
+use crate::identity::FileStamp;
 use crate::plan::FileSource;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
 use crate::toolchain::probe::ToolBinary;
-use crate::view::identity::FileStamp;
 
 /// Number of expansions of one call. The second one confirms the first if a source is very new.
 const ATTEMPTS: usize = 2;
@@ -83,7 +83,9 @@ fn read_tokens(context: &Context<'_>, arguments: &Arguments) -> Option<Reads> {
     let directory = &context.call.working_directory;
     let read = |path: &Path| {
         let bytes = files::read_followed(&directory.join(path), SOURCE_BYTES_MAX).ok()?;
-        String::from_utf8(bytes).ok().filter(|text| !(context.maps_paths() && paths::may_see(text)))
+        String::from_utf8(bytes)
+            .ok()
+            .filter(|text| !(context.maps_paths() && sights::may_see(text)))
     };
     tokens::reads(arguments, read, |path| directory.join(path).exists())
 }

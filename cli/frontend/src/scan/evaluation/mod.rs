@@ -4,13 +4,12 @@
 //! expands. It is far cheaper than a preprocessor: a build reads each header once, as an [outline](crate::lex::outline),
 //! and text is expanded only where such a name would matter.
 //!
-//! A value that [only the compiler knows](dialect) is guessed, so that one round collects many questions. Only a round
+//! A value that [only the compiler knows](Dialect) is guessed, so that one round collects many questions. Only a round
 //! without a guess counts.
 //!
 //! **Non-goals:** output, and errors. The evaluation ends without a result at anything that it does not understand.
 
 mod assertions;
-pub(crate) mod dialect;
 mod expansion;
 mod expression;
 
@@ -19,7 +18,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use foldhash::{HashMap, HashSet};
-use mesh_protocol::name::{Digest, ValueName};
+use mesh_protocol::name::ValueName;
 use mesh_protocol::thunk::Source;
 
 use super::finder::{Finder, Found};
@@ -29,8 +28,8 @@ use crate::context::Context;
 use crate::lex::outline::{Definition, Line, Test, outline};
 use crate::lex::tokens::{Symbol, Symbols, Token};
 use crate::reason::{FrontendError, PlanResult};
+use crate::toolchain::dialect::{Dialect, Preprocessor};
 use crate::view::DirId;
-use dialect::Dialect;
 use expansion::{Macros, Place};
 use expression::Term;
 
@@ -45,17 +44,6 @@ const DIRECTIVES_BUDGET: usize = 16 << 20;
 
 /// The same for its text. Beyond it, every watched name counts as expanded.
 const TEXT_BUDGET: usize = 4 << 20;
-
-/// The preprocessor of one compile.
-#[derive(Debug)]
-pub(crate) struct Preprocessor {
-    /// Options that may select predefined macros, and the language.
-    pub(crate) options: Vec<String>,
-    /// Digest of these options and of the compiler.
-    pub(crate) identity: Digest,
-    /// `-D` and `-U`, as directives.
-    pub(crate) definitions: String,
-}
 
 /// Names whose expansions an evaluation looks for.
 #[derive(Debug, Clone, Copy)]
@@ -100,7 +88,10 @@ pub(super) fn evaluate(
     watch: Watch,
 ) -> PlanResult<Option<Evaluation>> {
     let Some(preprocessor) = &unit.preprocessor else { return Ok(None) };
-    let Some(dialect) = Dialect::of(context, preprocessor) else { return Ok(None) };
+    let (known, symbols) = (&context.caches.dialects, &context.caches.symbols);
+    let Some(dialect) = Dialect::of(known, symbols, &context.trials(), preprocessor) else {
+        return Ok(None);
+    };
     for _ in 0..ROUNDS_MAX {
         let symbols = &context.caches.symbols;
         let mut round = Round {
@@ -127,7 +118,7 @@ pub(super) fn evaluate(
                 Err(Stop::Failed(error)) => Err(*error),
             };
         }
-        if dialect.learn(context, preprocessor, round.guessed).is_none() {
+        if dialect.learn(&context.trials(), preprocessor, round.guessed).is_none() {
             break;
         }
     }

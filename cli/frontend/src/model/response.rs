@@ -11,14 +11,14 @@ const WORDS_MAX: usize = 100_000;
 
 /// Replaces every `@file` by the arguments in the file. If the file does not exist, the argument
 /// stands for itself.
-pub(crate) fn expand(context: &Context<'_>, words: &[String]) -> PlanResult<Vec<String>> {
+pub(super) fn expand(context: &Context<'_>, words: &[String]) -> PlanResult<Vec<String>> {
     let mut expansion = Expansion::default();
     expand_into(context, words, &mut expansion, 0)?;
     Ok(expansion.words)
 }
 
 /// Expands the response files that a linker reads in its sandbox, and adds them to the view.
-pub(crate) fn expand_inputs(
+pub(super) fn expand_inputs(
     context: &mut Context<'_>,
     words: &[String],
 ) -> PlanResult<Vec<String>> {
@@ -74,7 +74,7 @@ fn expand_into(
 
 /// Splits the text like libiberty's `buildargv`: at white space, unless it is quoted or follows a
 /// backslash.
-pub(crate) fn split(text: &str) -> Vec<String> {
+pub(super) fn split(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;
@@ -100,8 +100,8 @@ pub(crate) fn split(text: &str) -> Vec<String> {
 mod tests {
     use mesh_tests::Fuzz;
 
-    use super::super::options;
     use super::*;
+    use crate::call::options;
     use crate::link::ldargs;
 
     #[test]

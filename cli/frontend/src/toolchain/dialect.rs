@@ -10,14 +10,24 @@ use foldhash::HashMap;
 use mesh_protocol::name::Digest;
 use parking_lot::Mutex;
 
-use super::Preprocessor;
-use crate::context::Context;
+use super::probe::{Prober, ToolBinary, Trials};
 use crate::lex::outline::{Outline, outline};
+use crate::lex::tokens::Symbols;
 use crate::reason::{LocalReason, PlanResult};
-use crate::toolchain::probe::{Prober, ToolBinary};
 
 /// Word before each answer. With `-g3`, the output has further lines.
 const MARK: &str = "mesh_answer";
+
+/// The preprocessor of one compile.
+#[derive(Debug)]
+pub(crate) struct Preprocessor {
+    /// Options that may select predefined macros, and the language.
+    pub(crate) options: Vec<String>,
+    /// Digest of these options and of the compiler.
+    pub(crate) identity: Digest,
+    /// `-D` and `-U`, as directives.
+    pub(crate) definitions: String,
+}
 
 /// The dialects of a build, by [`Preprocessor::identity`].
 pub(crate) type Dialects = Mutex<HashMap<Digest, Arc<OnceLock<Option<Arc<Dialect>>>>>>;
@@ -25,7 +35,7 @@ pub(crate) type Dialects = Mutex<HashMap<Digest, Arc<OnceLock<Option<Arc<Dialect
 /// The answers of one compiler with one set of options.
 #[derive(Debug)]
 pub(crate) struct Dialect {
-    pub(super) predefined: Outline,
+    pub(crate) predefined: Outline,
     /// The same, as `-dM` has printed it.
     printed: String,
     /// Values of expressions for `#if`.
@@ -34,34 +44,38 @@ pub(crate) struct Dialect {
 
 impl Dialect {
     /// Returns `None` if the compiler does not answer.
-    pub(super) fn of(context: &Context<'_>, preprocessor: &Preprocessor) -> Option<Arc<Self>> {
-        let slot =
-            Arc::clone(context.caches.dialects.lock().entry(preprocessor.identity).or_default());
-        slot.get_or_init(|| Self::load(context, preprocessor).map(Arc::new)).clone()
+    pub(crate) fn of(
+        known: &Dialects,
+        symbols: &Symbols,
+        trials: &Trials<'_>,
+        preprocessor: &Preprocessor,
+    ) -> Option<Arc<Self>> {
+        let slot = Arc::clone(known.lock().entry(preprocessor.identity).or_default());
+        slot.get_or_init(|| Self::load(symbols, trials, preprocessor).map(Arc::new)).clone()
     }
 
-    fn load(context: &Context<'_>, preprocessor: &Preprocessor) -> Option<Self> {
-        let (cache, key) = (context.disk_cache(), preprocessor.identity);
-        let ask = || Some((run(context, preprocessor, "-dM", "")?, BTreeMap::new()));
+    fn load(symbols: &Symbols, trials: &Trials<'_>, preprocessor: &Preprocessor) -> Option<Self> {
+        let (cache, key) = (trials.prober.disk_cache, preprocessor.identity);
+        let ask = || Some((run(trials, preprocessor, "-dM", "")?, BTreeMap::new()));
         let (printed, values): (String, _) =
             cache.get(key).or_else(|| ask().inspect(|it| cache.put(key, it)))?;
-        let predefined = outline(printed.as_bytes(), &context.caches.symbols, false);
+        let predefined = outline(printed.as_bytes(), symbols, false);
         Some(Self { predefined, printed, values: Mutex::new(values) })
     }
 
     /// Returns true if GCC would look for the header with the predefined macros of the C library.
-    pub(super) fn is_hosted(&self) -> bool {
+    pub(crate) fn is_hosted(&self) -> bool {
         ["__STDC_HOSTED__ 1\n", "__linux__ 1\n"].iter().all(|line| self.printed.contains(line))
     }
 
-    pub(super) fn value(&self, expression: &str) -> Option<i64> {
+    pub(crate) fn value(&self, expression: &str) -> Option<i64> {
         self.values.lock().get(expression).copied()
     }
 
     /// Asks for the values of these expressions. Other plans wait meanwhile, because they mostly need the same.
-    pub(super) fn learn(
+    pub(crate) fn learn(
         &self,
-        context: &Context<'_>,
+        trials: &Trials<'_>,
         preprocessor: &Preprocessor,
         mut expressions: BTreeSet<String>,
     ) -> Option<()> {
@@ -71,12 +85,12 @@ impl Dialect {
             return Some(());
         }
         let source = String::from_iter(expressions.iter().map(|it| question(it)));
-        let printed = run(context, preprocessor, "-P", &source)?;
+        let printed = run(trials, preprocessor, "-P", &source)?;
         let parse = |text: &str| text.split_whitespace().next()?.trim_end_matches('L').parse().ok();
         let answers: Vec<i64> = printed.split(MARK).skip(1).map(parse).collect::<Option<_>>()?;
         (answers.len() == expressions.len()).then_some(())?;
         values.extend(expressions.into_iter().zip(answers));
-        context.disk_cache().put(preprocessor.identity, &(&self.printed, &*values));
+        trials.prober.disk_cache.put(preprocessor.identity, &(&self.printed, &*values));
         Some(())
     }
 }
@@ -91,18 +105,17 @@ fn question(expression: &str) -> String {
 }
 
 /// Rejects a compiler that takes the time from the clock in spite of `SOURCE_DATE_EPOCH`, as clang 15 and GCC 6 do.
-pub(in crate::scan) fn check_fixed_time(context: &Context<'_>) -> PlanResult<()> {
-    let key =
-        Digest::of(format!("fixed time of {:?}", ToolBinary::at(&context.program)?).as_bytes());
-    if context.disk_cache().get(key) == Some(true) {
+pub(crate) fn check_fixed_time(trials: &Trials<'_>) -> PlanResult<()> {
+    let key = Digest::of(format!("fixed time of {:?}", ToolBinary::at(trials.program)?).as_bytes());
+    if trials.prober.disk_cache.get(key) == Some(true) {
         return Ok(());
     }
-    let mut environment = context.call.environment.clone();
+    let mut environment = trials.prober.environment.clone();
     environment.insert("SOURCE_DATE_EPOCH".to_owned(), "0".to_owned());
-    let prober = Prober { environment: &environment, ..context.prober() };
-    match preprocess(context, &prober, vec!["-P", "-x", "c"], "__DATE__\n") {
+    let prober = Prober { environment: &environment, ..trials.prober };
+    match preprocess(&Trials { prober, ..*trials }, vec!["-P", "-x", "c"], "__DATE__\n") {
         Some(date) if date.contains("1970") => {
-            context.disk_cache().put(key, &true);
+            trials.prober.disk_cache.put(key, &true);
             Ok(())
         }
         _ => Err(LocalReason::NotDeterministic(
@@ -113,24 +126,18 @@ pub(in crate::scan) fn check_fixed_time(context: &Context<'_>) -> PlanResult<()>
 }
 
 fn run(
-    context: &Context<'_>,
+    trials: &Trials<'_>,
     preprocessor: &Preprocessor,
     option: &str,
     source: &str,
 ) -> Option<String> {
     let options = preprocessor.options.iter().map(String::as_str).chain([option]);
-    preprocess(context, &context.prober(), options.collect(), source)
+    preprocess(trials, options.collect(), source)
 }
 
-fn preprocess(
-    context: &Context<'_>,
-    prober: &Prober<'_>,
-    options: Vec<&str>,
-    source: &str,
-) -> Option<String> {
+fn preprocess(trials: &Trials<'_>, options: Vec<&str>, source: &str) -> Option<String> {
     let mut file = tempfile::NamedTempFile::new().ok()?;
     file.write_all(source.as_bytes()).ok()?;
     let arguments = [options, vec!["-E", "-w", "-nostdinc", file.path().to_str()?]].concat();
-    let output = prober.run(&context.program, &arguments, &context.call.working_directory);
-    output.ok().filter(|output| output.success).map(|output| output.stdout)
+    trials.run(&arguments).filter(|output| output.success).map(|output| output.stdout)
 }

@@ -33,7 +33,7 @@ const UTF_8: &str = "C.UTF-8";
 /// Locales that differ in neither the character set nor the translations have the same variables, so
 /// that people with different languages share results. Without translations, only the messages of
 /// GCC depend on the character set.
-pub(crate) fn variables(context: &mut Context<'_>, is_gcc: bool) -> Vec<(String, String)> {
+pub(super) fn variables(context: &mut Context<'_>, is_gcc: bool) -> Vec<(String, String)> {
     let mut variables = translations(context);
     if let Some(locale) = chosen(context, CTYPE)
         && (is_gcc || !variables.is_empty())
@@ -69,7 +69,7 @@ fn translations(context: &mut Context<'_>) -> Vec<(String, String)> {
 
 /// Selects UTF-8 instead of the C locale, if that is possible. In the messages of GCC, this only
 /// changes the quotation marks, which the caller converts back.
-pub(crate) fn use_utf_8(
+pub(super) fn use_utf_8(
     context: &mut Context<'_>,
     environment: &mut BTreeMap<String, String>,
 ) -> bool {

@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use mesh_protocol::name::ValueName;
 use parking_lot::Mutex;
 
-use crate::command::directory::{self, DirectoryKind};
-use crate::context::Context;
+use super::Context;
+use super::directory::{self, DirectoryKind};
+use crate::identity::FileStamp;
 use crate::reason::{LocalReason, PlanResult};
 use crate::toolchain::probe::ToolBinary;
-use crate::view::identity::FileStamp;
 
 /// Trees of the directories in sysroots. A directory is read again if its stamp changes, or that of
 /// its sysroot's list of components.
 #[derive(Debug, Default)]
-pub(crate) struct SysrootCache {
+pub(super) struct SysrootCache {
     known: Mutex<HashMap<String, Part>>,
 }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::context::Context;
+use crate::identity::FileStamp;
 use crate::reason::{LocalReason, PlanResult};
-use crate::view::identity::FileStamp;
 
 /// Variables with effects on a compiler that are not modelled, whatever their value.
 const KEEP_HERE_COMPILER: &[&str] = &[
@@ -61,14 +61,14 @@ const PASSED_LINK: &[&str] = &["LIBRARY_PATH", "LD_RUN_PATH", "LLD_VERSION", "MO
 
 /// Kind of tool that an environment is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ToolClass {
+pub(super) enum ToolClass {
     Compile,
     Link,
     Binutils,
 }
 
 /// Returns the environment of a thunk without `PATH`, and adds the files of its locale to the view.
-pub(crate) fn environment(
+pub(super) fn environment(
     context: &mut Context<'_>,
     class: ToolClass,
     is_gcc: bool,
@@ -91,13 +91,13 @@ pub(crate) fn environment(
             environment.insert(name.to_owned(), value.clone());
         }
     }
-    environment.extend(crate::call::locale::variables(context, is_gcc));
+    environment.extend(super::locale::variables(context, is_gcc));
     Ok(environment)
 }
 
 /// Returns `PWD` if it leads to the working directory by another path, because the shell followed a
 /// symbolic link. Compilers then record it as the directory.
-pub(crate) fn logical_directory(context: &mut Context<'_>) -> PlanResult<Option<String>> {
+pub(super) fn logical_directory(context: &mut Context<'_>) -> PlanResult<Option<String>> {
     let real = context.view.path_of(context.cwd);
     let logical = context.variable("PWD").filter(|it| *it != &*real && it.starts_with('/'));
     let Some(logical) = logical else { return Ok(None) };

@@ -7,7 +7,7 @@ use mesh_protocol::limits;
 use mesh_protocol::thunk::Source;
 use mesh_protocol::tree::Leaf;
 
-use crate::context::Context;
+use super::Context;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
 use crate::toolchain::closure::is_loadable;
 use crate::view::{View, is_below};
