@@ -7,17 +7,12 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use mesh_frontend::{Call, LocalReason, Tool};
-use mesh_recorder::generators::{GENERATORS, is_generator};
+use mesh_recorder::generators::is_generator;
 use mesh_recorder::{Uncacheable, is_time_zone};
 use mesh_watch::SystemCall;
 
-use crate::interpose::binding::real_path;
-
 /// Name that stands for these tools in a list of watched ones.
 pub const KNOWN_TOOLS: &str = "auto";
-
-/// Directories of the generators. Those of other installations may find their libraries relative to their files.
-const DIRECTORIES: &[&str] = &["/usr/bin", "/usr/lib/qt5/bin", "/usr/lib/qt6/libexec"];
 
 /// Other programs that known tools start.
 const HELPERS: &[&str] =
@@ -36,14 +31,6 @@ const UNSTEADY: &[&str] = &[
     "-wrapper",
     "=uuid",
 ];
-
-/// Returns the files of the generators that are installed.
-pub(crate) fn generators() -> impl Iterator<Item = PathBuf> {
-    let places = DIRECTORIES
-        .iter()
-        .flat_map(|it| GENERATORS.iter().map(move |name| Path::new(it).join(name)));
-    places.filter_map(|place| real_path(&place)).filter(|file| is_generator(file))
-}
 
 /// Returns true for a generator, or for a tool that has a model. rustc runs the macros of crates.
 pub(crate) fn is_known(program: &Path) -> bool {

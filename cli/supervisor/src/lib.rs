@@ -14,9 +14,11 @@
 mod interpose;
 mod known_tools;
 mod mode;
+mod options;
 mod output;
 mod pass;
 pub mod placeholder;
+mod placeholder_text;
 mod prediction;
 mod project;
 mod resources;
@@ -34,16 +36,14 @@ pub use interpose::unmask::unmask_tools;
 pub use known_tools::KNOWN_TOOLS;
 pub use mesh_interposer::frame::SOCKET_VARIABLE;
 pub use mode::ExecutionMode;
-pub use output::presenter::Presenter;
+pub use options::{BuildOptions, CallService};
+pub use output::presenter::{FinishedStep, Presenter};
 pub use pass::SANDBOX_FAILED;
 pub use prediction::{PredictedStep, Unmodelled, predict, predict_with};
 pub use project::BESIDE_ROOT;
 pub use resources::ExecutionResources;
 pub use slots::build_command::jobs_limit;
-pub use supervisor::{
-    BuildEnd, BuildOptions, CallService, FinishedStep, check_limits, plain, supervise,
-    supervise_with,
-};
+pub use supervisor::{BuildEnd, check_limits, plain, supervise, supervise_with};
 pub use tree_lock::directory_of;
 
 /// Runs as a helper if this process was started as one: the cleanup process, the orphan handler, a

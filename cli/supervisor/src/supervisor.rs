@@ -16,11 +16,9 @@ use std::time::Duration;
 use interruption::Interruption;
 use mesh_frontend::PathMapping;
 use mesh_node::node::raise_open_files;
-use mesh_protocol::name::ThunkName;
-use mesh_protocol::relocation::Relocation;
 use mesh_recorder::child::{RunningCommand, Signals, code_of, run_to_end, signal_of};
 use mesh_recorder::{BuildError, ErrorKind};
-use mesh_sandbox::{BestEngine, SandboxOptions};
+use mesh_sandbox::BestEngine;
 use mesh_store::{Store, files};
 use mesh_watch::process::witness::Witness;
 use pass_run::{PassEnd, PassRun, complain};
@@ -31,15 +29,14 @@ use tokio::task::JoinSet;
 
 use crate::interpose::tools::InterposedTools;
 use crate::mode::ExecutionMode;
+use crate::options::{BuildOptions, CallService};
 use crate::output::PrintedLines;
-use crate::output::presenter::Presenter;
+use crate::output::presenter::{FinishedStep, Presenter};
 use crate::pass::build_context::BuildContext;
 use crate::pass::question::Question;
 use crate::pass::stdin::Input;
-use crate::resources::ExecutionResources;
 use crate::tree_lock::TreeLock;
-use crate::undo::journal::{self};
-use crate::undo::{self, Guard};
+use crate::undo::{self, Guard, journal};
 
 /// Time without calls after which a service stores their history.
 const SAVED_AFTER: Duration = Duration::from_millis(100);
@@ -49,66 +46,6 @@ const INCOMPLETE: u8 = 1;
 
 /// Maximum number of passes that look for the reason why a target is missing. Calls with random arguments would need ever more.
 const EXPLAINING_PASSES_MAX: usize = 8;
-
-/// Options of a build.
-#[derive(Clone, Debug)]
-pub struct BuildOptions {
-    /// The build command.
-    pub command: Vec<OsString>,
-    /// Time at which steps run.
-    pub mode: ExecutionMode,
-    /// Files to produce. Other outputs stay placeholders. Not with [`ExecutionMode::Eager`].
-    pub targets: Option<Vec<PathBuf>>,
-    /// Resources that run thunks.
-    pub resources: ExecutionResources,
-    /// Interposes tools that are called by absolute path too, where the system allows it.
-    pub bind: bool,
-    /// Root directory of the project, whose path should not matter. By default, it is found through
-    /// version control.
-    pub root: Option<PathBuf>,
-    /// Replaces the path of the project by `.` in debug information and `__FILE__`.
-    pub map_paths: bool,
-    /// Rule for what leaves this machine.
-    pub rule: Arc<mesh_protocol::disclosure::Rule>,
-    /// Names of tools whose calls are recorded if no model covers them.
-    pub watched: Vec<String>,
-    /// Set if other members may run the tools which `watched` names one by one.
-    pub offers_watched_calls: bool,
-    /// Runs each step once even if its result is known, and replaces that result.
-    pub rerun: bool,
-    /// Answers calls from outside instead of running the build command.
-    pub service: Option<CallService>,
-    /// Options for the sandboxes of thunks that run here.
-    pub sandbox: SandboxOptions,
-    /// Returns true if a member that runs thunks is connected. Called only on a machine that cannot isolate.
-    pub has_workers: fn() -> bool,
-    /// Returns the number of slots of the connected workers. Called only if a node runs.
-    pub remote_slots: fn() -> u32,
-}
-
-/// Service for single calls of tools, without a build command.
-#[derive(Clone, Debug)]
-pub struct CallService {
-    /// Path at which callers find the socket.
-    pub socket: PathBuf,
-    /// Time without calls after which the service ends.
-    pub idle: Duration,
-}
-
-/// A step of a build whose files were written.
-#[derive(Clone, Debug)]
-pub struct FinishedStep {
-    /// Files that the step has written, or may have written.
-    pub outputs: Vec<PathBuf>,
-    /// The thunk.
-    pub thunk: ThunkName,
-    /// True if the memo had the result.
-    pub reused: bool,
-    /// Reason why other copies of the project cannot use the result.
-    pub path_bound: Option<String>,
-    /// Relocation with which the thunk should run, if the build may have left that for later.
-    pub relocation: Option<Arc<Relocation>>,
-}
 
 /// Outcome of a build.
 #[derive(Debug)]

@@ -8,18 +8,22 @@ use std::path::{Path, PathBuf};
 use mesh_frontend::{Frontends, Inode, first_by_name, tools_in};
 use mesh_protocol::name::Digest;
 use mesh_recorder::BuildError;
+use mesh_recorder::generators::{GENERATORS, is_generator};
 use mesh_watch::can_redirect;
 use mesh_watch::process::interpreter;
 
-use super::binding::{Binding, is_program, other_directories, real_directory};
+use super::binding::{Binding, is_program, other_directories, real_directory, real_path};
 use super::by_path;
 use super::interposer::Interposer;
 use crate::known_tools as known;
 use crate::mode::ExecutionMode;
-use crate::supervisor::BuildOptions;
+use crate::options::BuildOptions;
 
 /// Length of the name for a set of tools, in letters.
 const SHORT_NAME: usize = 16;
+
+/// Directories of the generators. Those of other installations may find their libraries relative to their files.
+const GENERATOR_DIRECTORIES: &[&str] = &["/usr/bin", "/usr/lib/qt5/bin", "/usr/lib/qt6/libexec"];
 
 /// The ways in which calls of tools reach a build.
 pub(crate) struct InterposedTools {
@@ -55,11 +59,11 @@ impl InterposedTools {
         let mut tools = tools_in(&[directories.clone(), other_directories(named)].concat());
         let watches_known = options.mode != ExecutionMode::OnUse
             && options.watched.iter().any(|name| name == known::KNOWN_TOOLS);
-        let generators = watches_known.then(known::generators).into_iter().flatten();
+        let generators = watches_known.then(installed_generators).into_iter().flatten();
         let binding =
             real.and_then(|real| Binding::new(&tools, generators, interposer.path(), real));
         let generators =
-            (watches_known && can_redirect()).then(known::generators).into_iter().flatten();
+            (watches_known && can_redirect()).then(installed_generators).into_iter().flatten();
         let generators = generators.filter(|file| {
             is_program(file) && !binding.as_ref().is_some_and(|binding| binding.is_bound(file))
         });
@@ -97,6 +101,14 @@ impl InterposedTools {
         let links = (!links.names.is_empty()).then_some(links.directory);
         Ok(Self { links, hidden, binding, generators, interposer, own, watches_known })
     }
+}
+
+/// Returns the files of the generators that are installed.
+fn installed_generators() -> impl Iterator<Item = PathBuf> {
+    let places = GENERATOR_DIRECTORIES
+        .iter()
+        .flat_map(|it| GENERATORS.iter().map(move |name| Path::new(it).join(name)));
+    places.filter_map(|place| real_path(&place)).filter(|file| is_generator(file))
 }
 
 /// Returns the directories of `PATH`, except for those of our links.

@@ -42,7 +42,7 @@ use source::Source;
 use terminal::Terminal;
 use tokio::sync::watch;
 
-use crate::undo::journal::StepNumber;
+use crate::undo::StepNumber;
 
 /// Time for which the beginning of a line is held back if an earlier pass may have printed it, in seconds.
 const PARTIAL_LINE_S: i64 = 1;

@@ -3,11 +3,27 @@
 use std::any::Any;
 use std::fmt::Display;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use mesh_events::Events;
+use mesh_protocol::name::ThunkName;
+use mesh_protocol::relocation::Relocation;
 
-use crate::supervisor::FinishedStep;
+/// A step of a build whose files were written.
+#[derive(Clone, Debug)]
+pub struct FinishedStep {
+    /// Files that the step has written, or may have written.
+    pub outputs: Vec<PathBuf>,
+    /// The thunk.
+    pub thunk: ThunkName,
+    /// True if the memo had the result.
+    pub reused: bool,
+    /// Reason why other copies of the project cannot use the result.
+    pub path_bound: Option<String>,
+    /// Relocation with which the thunk should run, if the build may have left that for later.
+    pub relocation: Option<Arc<Relocation>>,
+}
 
 /// The owner of standard error while a build runs.
 pub trait Presenter: Send + Sync {

@@ -31,10 +31,10 @@ use super::saving::this_thread;
 use super::{ExecutionMode, Pass, Reduced, stdin};
 use crate::interpose::interposer;
 use crate::interpose::protocol::{Done, Request, Streams};
+use crate::output::presenter::FinishedStep;
 use crate::project;
 use crate::step::streams::{CallerStreams, Destination, OutputRules};
 use crate::step::{CallKey, Step, StepEnd};
-use crate::supervisor::FinishedStep;
 
 /// Maximum number of attempts to plan one call. Each may find that it needs the content of more
 /// placeholders.

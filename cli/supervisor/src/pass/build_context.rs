@@ -26,12 +26,12 @@ use parking_lot::Mutex;
 use super::local_calls::LocalCalls;
 use super::workers::Workers;
 use crate::interpose::tools::InterposedTools;
-use crate::output::presenter::Presenter;
+use crate::options::BuildOptions;
+use crate::output::presenter::{FinishedStep, Presenter};
 use crate::pass::failures::{FailedRuns, FoundErrors};
 use crate::project;
 use crate::slots::pace::Pace;
 use crate::step::CallKey;
-use crate::supervisor::{BuildOptions, FinishedStep};
 
 /// State that all passes of one build share.
 pub(crate) struct BuildContext {

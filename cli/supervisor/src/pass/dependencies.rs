@@ -5,57 +5,14 @@
 
 use std::sync::Arc;
 
-use mesh_frontend::{Call, Inode, PlannedOutput};
-use mesh_protocol::name::{OutputRef, Tag, ValueName};
-use mesh_protocol::relocation::{CLANG_DEPENDENCIES, DEPENDENCIES};
+use mesh_frontend::{Call, Inode};
+use mesh_protocol::name::{OutputRef, Tag};
+use mesh_protocol::relocation::CLANG_DEPENDENCIES;
 use mesh_protocol::thunk::OutputObject;
-use parking_lot::Mutex;
 
 use super::{ExecutionMode, Pass};
+use crate::step::prediction::{Prediction, is_rule};
 use crate::step::{Step, StepEnd};
-
-/// The dependency file of a compile that was answered early.
-#[derive(Debug)]
-pub(crate) struct Prediction {
-    pub(super) tag: Tag,
-    /// The call, until the first reader takes it. Further readers wait for this lock.
-    call: tokio::sync::Mutex<Option<Call>>,
-    state: Mutex<State>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
-    Open,
-    /// The placeholder has received this content.
-    Written(ValueName),
-    /// The step has finished.
-    Closed,
-}
-
-impl Prediction {
-    /// Returns the prediction for a step that writes only an object and a dependency file.
-    fn of(outputs: &[PlannedOutput], call: &Call) -> Option<Self> {
-        let tag =
-            outputs.iter().find(|it| is_rule(&it.tag)).filter(|_| outputs.len() == 2)?.tag.clone();
-        Some(Self { tag, call: Some(call.clone()).into(), state: Mutex::new(State::Open) })
-    }
-
-    /// Ends the time for predictions. Returns false if the build has seen another file than the compiler's.
-    pub(super) fn agrees_with(&self, outputs: &[(PlannedOutput, OutputObject)]) -> bool {
-        let mut state = self.state.lock();
-        let State::Written(predicted) = std::mem::replace(&mut *state, State::Closed) else {
-            return true;
-        };
-        outputs.iter().any(|(output, object)| {
-            output.tag == self.tag
-                && matches!(object, OutputObject::File { name, .. } if *name == predicted)
-        })
-    }
-}
-
-fn is_rule(tag: &Tag) -> bool {
-    [DEPENDENCIES, CLANG_DEPENDENCIES].contains(&tag.as_str())
-}
 
 impl Pass {
     /// Fills only the dependency file of a step that runs on use, so that its object may stay on a worker. ninja reads
@@ -101,8 +58,7 @@ impl Pass {
             let (pass, step) = (Arc::clone(self), Arc::clone(step));
             let _ = tokio::task::spawn_blocking(move || pass.predict(&step, &call)).await;
         }
-        let is_written = matches!(*prediction.state.lock(), State::Written(_));
-        if is_written { StepEnd::Done } else { step.ended().await }
+        if prediction.is_written() { StepEnd::Done } else { step.ended().await }
     }
 
     /// Fills the placeholder of the dependency file, unless the preprocessor fails or the step is faster.
@@ -112,13 +68,10 @@ impl Pass {
         let predict = || self.context.frontends.predict_dependencies(call, is_clang, &self.files);
         let text = self.on_own_core(predict)?;
         let name = mesh_frontend::Files::put(&self.files, text.as_bytes()).ok()?;
-        let mut state = prediction.state.lock();
-        if *state == State::Open {
-            let object = OutputObject::File { name, executable: false };
-            step.fill_with(&prediction.tag, |inode| self.fill_early(inode, &object))?;
-            *state = State::Written(name);
-        }
-        Some(())
+        let object = OutputObject::File { name, executable: false };
+        prediction.write(name, || {
+            step.fill_with(&prediction.tag, |inode| self.fill_early(inode, &object))
+        })
     }
 
     fn fill_early(&self, inode: Inode, object: &OutputObject) -> Option<()> {

@@ -10,7 +10,7 @@ use mesh_watch::process::ancestors::shell_of_recipe;
 use mesh_watch::process::is_alive;
 use parking_lot::Mutex;
 
-use crate::undo::journal::{OpenRecipes, StepNumber};
+use crate::undo::{OpenRecipes, StepNumber};
 
 /// The latest step of each recipe, by the shell that runs it.
 #[derive(Debug, Default)]

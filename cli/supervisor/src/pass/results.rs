@@ -20,8 +20,7 @@ use crate::interpose::protocol::Done;
 use crate::placeholder::materialise::{self, OutputFile};
 use crate::step::Step;
 use crate::step::streams::{OutputRules, with_plain_quotes};
-use crate::undo::Intent;
-use crate::undo::journal::StepNumber;
+use crate::undo::{Intent, StepNumber};
 
 use super::answer::CallReply;
 

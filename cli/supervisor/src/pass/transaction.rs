@@ -26,8 +26,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::step::Step;
-use crate::undo::journal::{OpenRecipes, StepNumber};
-use crate::undo::{CannotUndo, UndoLog};
+use crate::undo::{CannotUndo, OpenRecipes, StepNumber, UndoLog};
 
 /// Reason why no further call is answered early.
 #[derive(Clone, Debug)]

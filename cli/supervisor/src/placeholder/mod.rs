@@ -32,18 +32,12 @@ pub(crate) use self::content::open_exact;
 pub use self::content::open_output;
 pub(crate) use self::outsiders::ATTEND_EVERY;
 use self::outsiders::Gate;
+use crate::placeholder_text::{self, read_from};
+pub use crate::placeholder_text::{BYTES_MAX, BYTES_MIN, read};
 use crate::undo::journal::Journal;
 use crate::undo::{self, Intent, Lease, Locked, UndoLog};
 
-const MAGIC: &str = "mesh placeholder 1\n";
-
 const PERMISSIONS: u32 = 0o7777;
-
-/// Lower bound for the size of a placeholder, in bytes.
-pub const BYTES_MIN: u64 = 80;
-
-/// Upper bound for the size of a placeholder, in bytes. Larger files need not be opened.
-pub const BYTES_MAX: u64 = mesh_interposer::mark::PLACEHOLDER_BYTES_MAX;
 
 /// Number of bytes of an output that are read before its file is changed. Only larger outputs are
 /// read while they are written.
@@ -231,7 +225,7 @@ impl Placeholders {
         let (Permissions::Predicted(mode) | Permissions::Final(mode)) = permissions;
         let is_mode_final = permissions == Permissions::Final(mode);
         // Complete from the beginning: `make` would take an empty file for a finished one.
-        let text = format!("{MAGIC}{output}\n");
+        let text = placeholder_text::of(&output);
         let mut is_locked = false;
         let file = materialise::place(path, mode, |file| {
             is_locked = self.keeps_outsiders_waiting && undo::lock(file);
@@ -424,24 +418,6 @@ fn write_all(
         file.set_permissions(fs::Permissions::from_mode(wanted))?;
     }
     Ok(())
-}
-
-/// Returns the output that the file at `path` stands for, if it is a placeholder of any build.
-pub fn read(path: &Path) -> io::Result<Option<OutputRef>> {
-    read_from(&File::open(path)?)
-}
-
-fn read_from(mut file: &File) -> io::Result<Option<OutputRef>> {
-    let metadata = file.metadata()?;
-    if !metadata.is_file() || metadata.len() > BYTES_MAX {
-        return Ok(None);
-    }
-    file.rewind()?;
-    let mut text = Vec::new();
-    file.take(BYTES_MAX).read_to_end(&mut text)?;
-    let text = std::str::from_utf8(&text).ok();
-    let output = text.and_then(|text| text.strip_circumfix(MAGIC, '\n')?.parse().ok());
-    Ok(output)
 }
 
 #[cfg(test)]

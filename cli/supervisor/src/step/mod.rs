@@ -1,5 +1,6 @@
 //! One planned step of a build: a call of a tool that became a thunk.
 
+pub(crate) mod prediction;
 pub(crate) mod streams;
 
 use std::sync::OnceLock;
@@ -9,9 +10,9 @@ use mesh_protocol::name::{Digest, OutputRef, Tag, ThunkName};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::pass::dependencies::Prediction;
 use crate::slots::pace::Unfinished;
-use crate::undo::journal::StepNumber;
+use crate::undo::StepNumber;
+use prediction::Prediction;
 use streams::{Destination, OutputRules};
 
 /// Outcome of a step.

@@ -21,8 +21,8 @@ use crate::pass::question::Question;
 use crate::pass::transaction::Transaction;
 use crate::slots::build_command::BuildCommand;
 use crate::undo::cleanup_process::CleanupProcess;
-use crate::undo::journal::{Journal, StepNumber};
-use crate::undo::{Conflict, Guard, Spared};
+use crate::undo::journal::Journal;
+use crate::undo::{Conflict, Guard, Spared, StepNumber};
 
 /// Outcome of a pass.
 pub(super) enum PassEnd {

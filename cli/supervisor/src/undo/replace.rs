@@ -13,9 +13,9 @@ use mesh_store::files;
 use rustix::fs::{AtFlags, CWD, RenameFlags, Timespec, Timestamps, renameat_with};
 use rustix::io::Errno;
 
-use super::journal::Attributes;
 use super::ledger::Look;
 use super::look;
+use super::record::Attributes;
 use super::writers::{Lease, has_foreign_writer};
 
 /// Replaces `seen` at a path by a link to `backup`, or by nothing. Returns false if the path no longer is as it was seen.

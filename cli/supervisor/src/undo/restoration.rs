@@ -12,11 +12,11 @@ use mesh_protocol::name::Digest;
 
 use super::conflicts::{Cause, Conflict, KeptFiles};
 use super::guard::Guard;
-use super::journal::{Attributes, Record};
 use super::ledger::{Case, Decision, Freedom, Ledger, Look, Note, Occupant, Origin, decide};
 use super::look;
+use super::record::{Attributes, Record};
 use super::replace::{self, inode_at};
-use crate::placeholder;
+use crate::placeholder_text;
 
 /// Circumstances of an undo.
 #[derive(Debug)]
@@ -276,7 +276,7 @@ impl<'a> Restoration<'a> {
             || seen.inode().is_some_and(|inode| self.foreign_files.contains(&inode));
         let has_no_work = || match seen {
             Look::File(_, state) if state.is_regular() && state.length > 0 => {
-                placeholder::read(path).is_ok_and(|output| output.is_some())
+                placeholder_text::read(path).is_ok_and(|output| output.is_some())
             }
             Look::File(..) => false,
             Look::Nothing | Look::Directory(_) => true,

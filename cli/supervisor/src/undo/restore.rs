@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::Spared;
-use super::journal::{Record, StepNumber};
 use super::ledger::Note;
+use super::record::{Record, StepNumber};
 use super::restoration::{Restoration, Restored, Setting};
 
 /// State to restore.

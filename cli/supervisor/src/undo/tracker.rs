@@ -33,8 +33,9 @@ use parking_lot::{Condvar, Mutex};
 
 use super::directory_events::{DirectoryEvents, Event};
 use super::directory_move::Moving;
-use super::journal::{Journal, Record};
+use super::journal::Journal;
 use super::ledger::{Freedom, Ledger, Look, Note, Occupant, Origin, Writer};
+use super::record::Record;
 use super::{look, writers};
 
 /// Interval between checks of pending changes. If mesh is killed, the results of the last interval are unknown.
