@@ -9,8 +9,8 @@ use mesh_events::Event;
 use mesh_protocol::name::ValueName;
 use mesh_recorder::BuildError;
 use mesh_store::Store;
-use serde::{Deserialize, Serialize};
 
+use super::kind::Remarks;
 use super::output::{OUTPUT_BYTES_MAX, shortened};
 use super::{Run, TestError};
 
@@ -19,13 +19,6 @@ const WARNINGS_MAX: usize = 1000;
 
 /// Maximum size of stored remarks. JSON writes up to six bytes for one.
 const STORED_BYTES_MAX: u64 = 32 * OUTPUT_BYTES_MAX as u64;
-
-/// The remarks about one test, or about the listing.
-#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Remarks {
-    pub(super) printed: String,
-    pub(super) warnings: Vec<String>,
-}
 
 impl Remarks {
     /// Stores them, if there are any.

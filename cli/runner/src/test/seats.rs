@@ -1,7 +1,6 @@
 //! Decides which shards may run at the same time, and numbers those that do. The machine is pure.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use super::kind::Test;
 
@@ -26,23 +25,6 @@ impl Demand {
             limit,
         }
     }
-}
-
-/// Facts that a command learns about its place among the others. Those of a submitted job get the default.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Seat {
-    /// A number that no other running command has.
-    pub(super) number: usize,
-    /// Number of commands that can run at the same time.
-    pub(super) width: usize,
-    /// Number of cores that it may use.
-    pub(super) cores: usize,
-    /// A random number that all commands of the run have in common.
-    pub(super) run: u64,
-    /// Time after which it should leave its other files to further commands.
-    pub(super) patience: Option<Duration>,
-    /// Time limit of each of its tests.
-    pub(super) timeout: Option<Duration>,
 }
 
 /// Demands of the shards that run, by the numbers of their seats.

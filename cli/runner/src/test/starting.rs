@@ -7,8 +7,8 @@ use std::time::Duration;
 use mesh_node::driver::Place;
 use mesh_recorder::{RecordOptions, RecordedCommand, RecordedEnd, Role, RunDate};
 
-use super::kind::Test;
-use super::seats::{Demand, Seat};
+use super::kind::{Seat, Test};
+use super::seats::Demand;
 use super::shards::Batch;
 use super::{Run, SuiteRun, TestOptions};
 use crate::{Need, Task};

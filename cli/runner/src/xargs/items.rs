@@ -1,5 +1,8 @@
 //! Items from lists, read as they are needed. A record has one item of each list, or its columns.
 
+mod oddities;
+mod table;
+
 use std::ffi::{OsStr, OsString};
 use std::io::{BufRead, Read};
 use std::iter::{from_fn, once, once_with};
@@ -10,17 +13,17 @@ use mesh_recorder::{BuildError, ErrorKind};
 use regex::bytes::Regex;
 use rustix::process::{Resource, getrlimit};
 
-use super::oddities::Oddities;
+pub(super) use self::oddities::Oddities;
 use super::spool::Spool;
 use super::template::Template;
-use super::{Stream, refused, table};
+use super::{Stream, refused};
 use crate::item::Items;
 
 /// Maximum size of an item with quotes. Linux allows no longer argument.
 const ITEM_BYTES_MAX: usize = 128 * 1024;
 
 /// Maximum size of a line, of which a command may use only a part.
-pub(super) const LINE_BYTES_MAX: u64 = 4 << 20;
+const LINE_BYTES_MAX: u64 = 4 << 20;
 
 /// Maximum size of a command that is filled with items. The text for a shell is a single argument.
 const COMMAND_BYTES_MAX: usize = 120 << 10;

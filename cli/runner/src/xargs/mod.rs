@@ -10,13 +10,12 @@
 mod blocks;
 mod braces;
 mod items;
+mod job;
 mod occurrences;
-mod oddities;
 mod records;
 mod run;
 mod shell;
 mod spool;
-mod table;
 mod template;
 mod waiting;
 
@@ -29,10 +28,9 @@ use mesh_recorder::{BuildError, ErrorKind, InputBlock, RecordOptions};
 
 pub use self::blocks::Blocks;
 pub use self::items::{List, ListContent, Lists};
-use self::items::{Records, Size};
-use self::oddities::Oddities;
+use self::items::{Oddities, Records, Size};
+pub use self::job::Started;
 pub use self::records::JobLog;
-pub use self::run::Started;
 use self::shell::Surroundings;
 pub use self::template::{Joining, left_alone, line_of};
 use self::template::{Numbers, Syntax, Template};

@@ -11,7 +11,7 @@ use std::time::UNIX_EPOCH;
 use mesh_recorder::BuildError;
 
 use super::Skip;
-use super::run::Job;
+use super::job::Job;
 use super::template::line_of;
 use crate::item::Items;
 

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeSet, HashSet};
 use std::ffi::{OsStr, OsString};
-use std::io::{self, Read, Seek};
 use std::os::unix::ffi::OsStrExt;
 use std::sync::{Arc, OnceLock};
 
@@ -16,16 +15,16 @@ use mesh_recorder::{
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
+use super::job::{Job, Started, has_failed, output_of};
 use super::occurrences::Occurrences;
 use super::records::{JobLog, write_results};
 use super::spool::{self, Spool};
 use super::template::{Numbers, Template};
 use super::waiting::Waiting;
-use super::{Batch, Batches, Counts, Feed, Halt, Output, Printer, Xargs, XargsPolicy, refused};
-use crate::command::NOT_STARTED;
+use super::{Batch, Batches, Counts, Feed, Halt, Printer, Xargs, XargsPolicy, refused};
 use crate::deferring::{Deferred, Stage};
 use crate::item::Items;
-use crate::runner::{Finished, Runner, Task};
+use crate::runner::{Runner, Task};
 
 /// Size of the batches that are read ahead, so that a burst knows how much work there is: about 10,000 short items.
 const AHEAD_BYTES: u32 = 3 << 20;
@@ -33,38 +32,6 @@ const AHEAD_BYTES: u32 = 3 << 20;
 /// Memory that a batch needs, and each of its items, besides their bytes.
 const BATCH_BYTES: usize = 256;
 const ITEM_BYTES: usize = 56;
-
-/// State of a command of [`Xargs`] that has started.
-pub struct Started {
-    pub(super) numbers: Numbers,
-    /// Place of its output, unless that is unordered.
-    place: Option<u64>,
-    /// Number of its attempt, from 1.
-    attempt: u32,
-}
-
-/// One command that has ended.
-pub(super) type Job = Finished<Started>;
-
-fn has_failed(job: &Job) -> bool {
-    !job.end.as_ref().is_ok_and(|end| end.code == 0)
-}
-
-impl Counts {
-    fn add(&mut self, job: &Job) {
-        match &job.end {
-            Ok(end) if end.is_reused => self.reused += 1,
-            _ => {
-                self.run += 1;
-                self.remote += u64::from(job.member.is_some());
-            }
-        }
-        if has_failed(job) {
-            self.failed += 1;
-            self.first_failure.get_or_insert(job.end.as_ref().map_or(NOT_STARTED, |end| end.code));
-        }
-    }
-}
 
 impl Xargs {
     /// Runs the commands of a stage. They have the directory and the environment of `model`.
@@ -334,22 +301,4 @@ struct Numbered {
     numbers: Numbers,
     words: Vec<OsString>,
     occurrence: u64,
-}
-
-fn output_of(job: Job) -> io::Result<Output> {
-    let Task { tag, command, items, .. } = job.task;
-    let (output, how) = match job.end {
-        Ok(mut end) => (end.output.take(), (end.code != 0).then(|| end.status())),
-        Err(error) => (None, Some(error.to_string())),
-    };
-    let how = how.map(|how| match command.input {
-        Some(_) => format!("{how}, for block {}", tag.numbers.command),
-        None => how,
-    });
-    let mut streams: [Box<dyn Read>; 2] = [Box::new(io::empty()), Box::new(io::empty())];
-    for (stream, mut kept) in streams.iter_mut().zip(output.into_iter().flatten()) {
-        kept.rewind()?;
-        *stream = Box::new(kept);
-    }
-    Ok(Output { items, streams, failure: how.map(|how| (command.words, how)) })
 }

@@ -21,8 +21,6 @@ use serde::{Deserialize, Serialize};
 
 pub use self::lines::SKIPPED;
 pub(super) use self::pytest::EVENT;
-use super::remarks::Remarks;
-use super::seats::Seat;
 use super::{TestError, TestOptions};
 use crate::SessionOptions;
 
@@ -84,6 +82,13 @@ pub(super) struct Case {
     pub(super) part: Option<Arc<str>>,
 }
 
+/// The remarks about one test, or about the listing.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Remarks {
+    pub(super) printed: String,
+    pub(super) warnings: Vec<String>,
+}
+
 /// Output of a runner.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct Transcript {
@@ -104,6 +109,23 @@ impl Transcript {
             Case { name: test.name.clone(), verdict, output: output.to_owned(), ..Case::default() };
         Self { cases: vec![case], has_stray_failure: false }
     }
+}
+
+/// Facts that a command learns about its place among the others. Those of a submitted job get the default.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Seat {
+    /// A number that no other running command has.
+    pub(super) number: usize,
+    /// Number of commands that can run at the same time.
+    pub(super) width: usize,
+    /// Number of cores that it may use.
+    pub(super) cores: usize,
+    /// A random number that all commands of the run have in common.
+    pub(super) run: u64,
+    /// Time after which it should leave its other files to further commands.
+    pub(super) patience: Option<Duration>,
+    /// Time limit of each of its tests.
+    pub(super) timeout: Option<Duration>,
 }
 
 /// A kind of test suite. Its commands print everything to one stream.

@@ -11,9 +11,8 @@ use std::time::Duration;
 use mesh_recorder::{SECTION_MARK, VARIABLE_PROBE};
 use serde::Deserialize;
 
-use super::{Case, Kind, Seat, Suite, Test, Transcript, Verdict, followed_by, for_people};
+use super::{Case, Kind, Remarks, Seat, Suite, Test, Transcript, Verdict, followed_by, for_people};
 use crate::test::TestOptions;
-use crate::test::remarks::Remarks;
 
 macro_rules! modules {
     ($($name:ident)*) => {

@@ -6,8 +6,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use mesh_recorder::{BuildError, ErrorKind};
 
-use super::Stream;
-use super::items::{LINE_BYTES_MAX, Records};
+use super::{LINE_BYTES_MAX, Records, Stream};
 use crate::item::Items;
 
 /// A row that follows each table, and that no argument can contain. An open quote makes it part of a field.

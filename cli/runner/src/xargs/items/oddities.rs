@@ -9,7 +9,7 @@ use std::sync::Arc;
 use mesh_protocol::typed::text::MARKS;
 use parking_lot::Mutex;
 
-use super::items::{Lists, Records};
+use super::{Lists, Records};
 use crate::item::Items;
 
 /// Number of rows that a message names.
@@ -54,7 +54,7 @@ struct Rows {
 
 /// Findings in the rows that have been read. Clones share them.
 #[derive(Clone, Default)]
-pub(super) struct Oddities(Arc<Mutex<BTreeMap<(PathBuf, Oddity), Rows>>>);
+pub(in crate::xargs) struct Oddities(Arc<Mutex<BTreeMap<(PathBuf, Oddity), Rows>>>);
 
 impl Oddities {
     /// Returns the same records of the list `name`, and checks each as it passes.
@@ -90,7 +90,7 @@ impl Oddities {
     }
 
     /// Returns one message for each kind of finding in each list.
-    pub(super) fn messages(&self) -> Vec<String> {
+    pub(in crate::xargs) fn messages(&self) -> Vec<String> {
         let found = self.0.lock();
         Vec::from_iter(found.iter().map(|((name, oddity), Rows { first, count })| {
             let ((what, advice), first) = (oddity.texts(), first.join(", "));
