@@ -16,12 +16,11 @@ use tempfile::TempDir;
 
 use crate::args::{Command, PoolArgs, WorkArgs};
 use crate::commands::actions::bazel;
-use crate::commands::job_home::TICKET_VARIABLE;
-use crate::config::{BuildFlags, BuildSettings, Config, home};
+use crate::config::{BuildFlags, BuildSettings, Config};
+use crate::environment::TICKET_VARIABLE;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
 use crate::views::closing;
+use crate::{exit, home, stderr};
 
 /// Use that work makes of sockets with a path.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -81,11 +80,6 @@ impl fmt::Display for Confinement {
         let sockets = self.lacks_sockets.then_some("allow Unix sockets");
         f.write_str(&Vec::from_iter(sockets.into_iter().chain(self.files.as_deref())).join(" and "))
     }
-}
-
-/// Returns true if the work of this process runs plainly.
-pub(crate) fn is_plain() -> bool {
-    home::SUBSTITUTE.get().is_some()
 }
 
 /// Adapts a command to the permissions of this process. Returns the temporary home that must outlive the command.

@@ -14,8 +14,8 @@ use mesh_protocol::name::NameError;
 use mesh_recorder::{BuildError, ErrorKind};
 use mesh_store::{StoreError, is_disk_full};
 
-use crate::exit;
-use crate::ui::{escaped, stderr};
+use crate::text::escaped;
+use crate::{exit, stderr};
 
 /// Hint for a full disk.
 const MAKE_ROOM: &str =

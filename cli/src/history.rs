@@ -20,8 +20,8 @@ use mesh_supervisor::FinishedStep;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::config::home;
 use crate::error::CliError;
+use crate::home;
 use crate::record::summary::{LocalCall, Summary, WatchedCall};
 
 const DIRECTORY: &str = "history";

@@ -1,13 +1,35 @@
 //! The `mesh` command.
+//!
+//! A module uses only those of earlier rows, and those before it in its own row.
+//!
+//! | modules | job |
+//! |---|---|
+//! | `exit`, `text`, `logging`, `stderr`, `error`, `output` | messages, errors and data for the user |
+//! | `environment`, `programs`, `home` | the surroundings of the process |
+//! | `args`, `config`, `hints` | what the user has asked for |
+//! | `store`, `node`, `call_service` | the cache, and the other processes of this machine |
+//! | `record`, `history`, `views`, `ui` | the events of a session, folded once, and all that shows them |
+//! | `commands`, `confinement`, `tool_call` | the commands, and the ways into them |
 
 mod args;
+mod call_service;
 mod commands;
 mod config;
 mod confinement;
+mod environment;
 mod error;
 mod exit;
+mod hints;
 mod history;
+mod home;
+mod logging;
+mod node;
+mod output;
+mod programs;
 mod record;
+mod stderr;
+mod store;
+mod text;
 mod tool_call;
 mod ui;
 mod views;
@@ -20,11 +42,11 @@ use args::{
     spelling,
 };
 use commands::submissions;
-use config::home::with_store;
 use error::CliError;
 use mesh_runner::Stage;
 use mesh_store::privacy;
 use rustix::process::{Signal, set_parent_process_death_signal};
+use store::with_store;
 
 fn main() -> std::process::ExitCode {
     // The sandbox engine executes this binary as its launcher.
@@ -41,12 +63,12 @@ fn main() -> std::process::ExitCode {
     let words = words();
     match &words[words.len().min(1)..] {
         [] => {
-            ui::stderr::write_line(args::OVERVIEW);
+            stderr::write_line(args::OVERVIEW);
             return exit::USAGE.into();
         }
         [only] if only == "-h" || only == "--help" => {
             // As for all other help, an error of the output does not count.
-            let _ = commands::print_line(args::OVERVIEW);
+            let _ = output::print_line(args::OVERVIEW);
             return exit::SUCCESS.into();
         }
         _ => {}
@@ -56,7 +78,7 @@ fn main() -> std::process::ExitCode {
         Err(mut error) => {
             // Help and version are data, not errors.
             let code = if error.use_stderr() { exit::USAGE } else { exit::SUCCESS };
-            let hint = error.use_stderr().then(|| args::hints::for_refused(&words, &mut error));
+            let hint = error.use_stderr().then(|| hints::for_refused(&words, &mut error));
             let _ = error.print();
             print_hint(hint.flatten());
             return code.into();
@@ -103,7 +125,7 @@ fn run(mut args: Args) -> Result<u8, CliError> {
 
 fn print_hint(hint: Option<String>) {
     if let Some(hint) = hint {
-        ui::stderr::write_line(format_args!("hint: {hint}"));
+        stderr::write_line(format_args!("hint: {hint}"));
     }
 }
 

@@ -20,7 +20,7 @@ const RUNNER_SWITCHES: &str = "--workspace --all --release --lib --bins --tests 
     --all-features --no-default-features --locked --offline --no-fail-fast -s --output-on-failure";
 
 /// Splits a command line before the name of its command.
-pub(super) fn split(words: &[OsString]) -> (&[OsString], &[OsString]) {
+pub(crate) fn split(words: &[OsString]) -> (&[OsString], &[OsString]) {
     let length = match words.get(1).map(|word| word.as_encoded_bytes()) {
         Some(b"-C") => 3,
         Some([b'-', b'C', ..]) => 2,
@@ -100,7 +100,7 @@ fn is_option(word: &OsStr) -> bool {
 }
 
 /// Returns a hint for a command line that only lacks `--` before a program, or has its options before its command.
-pub(super) fn for_misplaced(words: &[OsString]) -> Option<String> {
+pub(crate) fn for_misplaced(words: &[OsString]) -> Option<String> {
     let (start, rest) = split(words);
     let definition = super::definition();
     let line = if is_option(rest.first()?) {
@@ -116,7 +116,7 @@ pub(super) fn for_misplaced(words: &[OsString]) -> Option<String> {
 }
 
 /// Returns a hint for a command line that has a program in place of a command, or the program's options before it.
-pub(super) fn for_program(words: &[OsString]) -> Option<String> {
+pub(crate) fn for_program(words: &[OsString]) -> Option<String> {
     let (start, rest) = split(words);
     let mut rest = rest.trim_prefix(&["build".into()]);
     let (mut options, mut of_tool) = (Vec::new(), Vec::new());

@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
-use std::path::Path;
 
 use mesh_node::net::swarm::{can_announce, check_address};
 use mesh_protocol::limits;
@@ -15,11 +14,6 @@ pub(crate) const SLOTS: RangeInclusive<u64> = 0..=limits::CLAIM_CORES as u64;
 
 /// Maximum of a percentage.
 pub(crate) const PERCENT_MAX: u32 = 100;
-
-/// Returns true for `-`, which stands for standard input or output.
-pub(crate) fn is_stream(path: &Path) -> bool {
-    path == Path::new("-")
-}
 
 pub(super) fn slots() -> clap::builder::RangedI64ValueParser<u32> {
     clap::value_parser!(u32).range(0..=i64::from(limits::CLAIM_CORES))

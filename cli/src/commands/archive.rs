@@ -20,11 +20,11 @@ use mesh_protocol::thunk::Reduction;
 use mesh_protocol::wire::copies::RunMark;
 use mesh_store::{Builder, Store};
 
-use super::{counted, output_file, size};
 use crate::args::{RestoreArgs, SaveArgs};
-use crate::config::home;
 use crate::error::CliError;
-use crate::ui::stderr;
+use crate::output::is_stream;
+use crate::text::{counted, one_line, size};
+use crate::{home, output, stderr};
 
 /// Name of the first entry, which is empty.
 const FORMAT: &str = "mesh-archive-1";
@@ -49,7 +49,7 @@ struct Saved {
 
 pub(crate) fn save(store: &Store, args: &SaveArgs) -> Result<(), CliError> {
     let (chosen, left_out) = choose(store, args.size)?;
-    output_file::write(&args.file, |file| write(store, &chosen, file))?;
+    output::file::write(&args.file, |file| write(store, &chosen, file))?;
     // The memo has the result of a step under a name for this checkout, and under one for all.
     let saved = BTreeSet::from_iter(chosen.iter().filter_map(|it| it.run));
     let left_out = left_out.difference(&saved).count();
@@ -155,7 +155,7 @@ struct Runs {
 /// An archive that is missing or damaged is no error, because a build then only runs its steps.
 pub(crate) fn restore(store: &Store, args: &RestoreArgs) -> Result<(), CliError> {
     let (mut runs, imports) = (Runs::default(), Imports::begin(store, member()?.as_ref())?);
-    let read = match crate::args::is_stream(&args.file) {
+    let read = match is_stream(&args.file) {
         true => read(store, io::stdin().lock(), &imports, &mut runs),
         false => File::open(&args.file).and_then(|file| read(store, file, &imports, &mut runs)),
     };
@@ -171,7 +171,7 @@ pub(crate) fn restore(store: &Store, args: &RestoreArgs) -> Result<(), CliError>
         }
         Err(error) => stderr::write_line(format_args!(
             "mesh: warning: cannot read all of {file} ({}); restored {results}, and other steps run again",
-            super::one_line(&error.to_string())
+            one_line(&error.to_string())
         )),
     }
     Ok(())

@@ -7,22 +7,24 @@ use std::sync::Arc;
 use mesh_frontend::PathMapping;
 use mesh_node::driver::Offload;
 use mesh_protocol::disclosure::Rule;
-use mesh_protocol::limits;
 use mesh_store::Store;
 use mesh_supervisor::{BuildEnd, BuildOptions, ExecutionMode, ExecutionResources};
 
 use super::explain::Misses;
 use super::reliance::{self, Reliance};
-use super::{members, runtime, status};
+use super::runtime;
 use crate::args::{BuildArgs, InferArgs, MakeArgs, ServeCallsArgs, VariableArgs, WorkArgs};
-use crate::config::{self, BuildFlags, BuildSettings, Config, home};
+use crate::config::{self, BuildFlags, BuildSettings, Config};
 use crate::error::CliError;
+use crate::node::members;
 use crate::record::idle::{self, Circumstances, IdleCause};
 use crate::record::{Setting, Summary, Unit};
+use crate::store::{open_store, with_store};
+use crate::text::counted;
 use crate::ui::{BuildConsole, Verbosity};
 use crate::views::report::{Ahead, BuildFacts};
 use crate::views::{Account, Ending, closing};
-use crate::{exit, history, tool_call};
+use crate::{call_service, exit, history, home, stderr};
 
 /// Maximum number of times that a build begins again because results were withdrawn.
 const REPEATS_MAX: u32 = 3;
@@ -91,9 +93,9 @@ fn checked_root(root: Option<PathBuf>) -> Result<Option<PathBuf>, CliError> {
     Ok(root)
 }
 
-/// Answers the calls of [`tool_call`].
+/// Answers the calls of [`crate::tool_call`].
 pub(crate) fn serve_calls(args: &ServeCallsArgs) -> Result<u8, CliError> {
-    let Some((service, lock)) = tool_call::claim(&args.root)? else { return Ok(exit::SUCCESS) };
+    let Some((service, lock)) = call_service::claim(&args.root)? else { return Ok(exit::SUCCESS) };
     // Fails only for the leader of a session, which already has its own.
     let _ = mesh_watch::process::create_session();
     let visit = super::visit::Visit::attend_for_calls();
@@ -160,26 +162,11 @@ fn keeping_going(mut command: Vec<OsString>) -> Vec<OsString> {
     match name {
         Some("make" | "gmake") => command.insert(1, "-k".into()),
         Some("ninja") => command.insert(1, "-k0".into()),
-        _ => crate::ui::stderr::write_line(
+        _ => stderr::write_line(
             "mesh: --keep-going applies to make and ninja; give this command its own option",
         ),
     }
     command
-}
-
-/// Returns a warning for work that should run only on other members, if there are none.
-pub(crate) fn warning_without_workers() -> Option<String> {
-    match members::connected_workers() {
-        Ok(workers) if workers.is_empty() => Some(format!(
-            "no other member is connected; steps run on this machine if none comes within {} s",
-            limits::LOCAL_FALLBACK.s()
-        )),
-        Err(error) if error.code() == exit::UNAVAILABLE => Some(
-            "no node runs on this machine, so steps run on this machine; start one with `mesh join`"
-                .to_owned(),
-        ),
-        _ => None,
-    }
 }
 
 /// Runs a build, and runs it again if results of a volunteer that it has used are withdrawn.
@@ -229,9 +216,9 @@ fn run_once(
     }
     // Without a store, the build runs as if mesh were absent.
     let limits = mesh_supervisor::check_limits().map_err(CliError::from);
-    let store = limits.and_then(|()| match crate::confinement::is_plain() {
+    let store = limits.and_then(|()| match home::is_plain() {
         true => Err(CliError::new(exit::UNAVAILABLE, "mesh lacks permissions here")),
-        false => home::open_store(),
+        false => open_store(),
     });
     if let (Ok(home), Ok(_)) = (home::directory(), &store) {
         match options.root.as_ref().filter(|_| options.service.is_some()) {
@@ -286,7 +273,7 @@ fn run_once(
         && ended.code == Some(exit::SUCCESS)
     {
         let noun = if closing::is_for_people() { "step" } else { "thunk" };
-        let steps = super::counted(summary.unfinished, noun);
+        let steps = counted(summary.unfinished, noun);
         lines.insert(
             1,
             format!("planned {steps} for later; `mesh force FILE` runs those that a file needs"),
@@ -294,7 +281,7 @@ fn run_once(
     }
     lines.iter().for_each(|line| console.note(line));
     if repeat.is_some() {
-        home::with_store(|it| reliance.remove_outputs(&settlement, (&root, &ended.steps), it))?;
+        with_store(|it| reliance.remove_outputs(&settlement, (&root, &ended.steps), it))?;
     }
     // The build itself is complete.
     let causes = history::record(&root, ended.steps, &summary).unwrap_or_default();
@@ -320,11 +307,12 @@ fn run_once(
 
 /// Says why a build runs without the other members. If it has any, begins the comparison with their steps.
 fn meet_team(options: &BuildOptions, console: &BuildConsole) -> Option<Misses> {
-    let without_workers =
-        (options.resources.elsewhere == Offload::All).then(warning_without_workers).flatten();
+    let without_workers = (options.resources.elsewhere == Offload::All)
+        .then(members::warning_without_workers)
+        .flatten();
     without_workers.iter().for_each(|warning| console.note(warning));
-    let membership = status::saved_membership();
-    if let Some(warning) = membership.as_ref().and_then(status::revocation_warning) {
+    let membership = members::saved_membership();
+    if let Some(warning) = membership.as_ref().and_then(members::revocation_warning) {
         console.note(warning);
         return None;
     }

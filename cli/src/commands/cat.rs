@@ -5,9 +5,10 @@ use std::io::Read;
 use mesh_protocol::name::Digest;
 use mesh_store::Store;
 
-use super::{print_bytes, resolve};
+use super::resolve;
 use crate::args::NamesArgs;
 use crate::error::CliError;
+use crate::output::print_bytes;
 
 pub(crate) fn run(store: &Store, args: &NamesArgs) -> Result<(), CliError> {
     args.names

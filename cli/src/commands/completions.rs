@@ -1,8 +1,8 @@
 //! `mesh completions`
 
-use super::print_bytes;
 use crate::args::{CompletionsArgs, definition};
 use crate::error::CliError;
+use crate::output::print_bytes;
 
 pub(crate) fn run(args: &CompletionsArgs) -> Result<(), CliError> {
     let mut script = Vec::new();

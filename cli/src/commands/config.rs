@@ -6,15 +6,15 @@ use std::ffi::OsString;
 use mesh_node::control::NodeProcess;
 use serde_json::{Map, Value, json};
 
-use super::print_line;
 use crate::args::{self, Command, ConfigCheckArgs, JoinArgs};
 use crate::config::running::{InUse, RESTART};
 use crate::config::{
-    BuildFlags, BuildSettings, Config, JoinSettings, Origin, Row, home, store, warn_of_tiny_sizes,
+    BuildFlags, BuildSettings, Config, JoinSettings, Origin, Row, log_filter, store,
+    warn_of_tiny_sizes,
 };
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::{logging, stderr};
+use crate::output::print_line;
+use crate::{exit, home, stderr};
 
 pub(crate) fn check(args: &ConfigCheckArgs) -> Result<(), CliError> {
     let config = match &args.file {
@@ -124,7 +124,7 @@ fn rows(config: Config, command: Option<Command>) -> Result<Vec<Row>, CliError> 
     if let Some(warning) = settings.warning_of_hours() {
         stderr::write_line(format_args!("mesh: {warning}"));
     }
-    logging::parse(&settings.machine.log)?;
+    log_filter(config)?;
     let rows = [settings.machine.rows(), settings.rows()].concat();
     let build = BuildSettings::of(config, build);
     let store = store(config, quota_bytes);

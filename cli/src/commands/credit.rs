@@ -11,8 +11,7 @@ use mesh_protocol::sched::credit::{Account, Ledger, Tally};
 use mesh_protocol::time::Span;
 use serde_json::{Value, json};
 
-use super::short;
-use crate::ui::stderr;
+use crate::stderr;
 
 /// Number of members that are shown to people.
 const MEMBERS_SHOWN: usize = 20;
@@ -59,7 +58,7 @@ impl CreditReport {
         ];
         for (peer, name, it) in self.members.iter().take(MEMBERS_SHOWN) {
             lines
-                .push(account(&format!("  {}", name.clone().unwrap_or_else(|| short(*peer))), *it));
+                .push(account(&format!("  {}", name.clone().unwrap_or_else(|| peer.short())), *it));
         }
         lines.push(row("  recently, per day", [String::new(), gives, String::new(), uses]));
         lines

@@ -16,11 +16,11 @@ use mesh_protocol::wire::admission::Ticket;
 use mesh_store::files;
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::job_home::TICKET_VARIABLE;
+use crate::environment::TICKET_VARIABLE;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::node_log::NodeLog;
-use crate::ui::{stderr, timestamp};
+use crate::logging::node_log::NodeLog;
+use crate::logging::timestamp;
+use crate::{exit, stderr};
 
 /// Line by which the new process reports that it has joined. Its message for the user follows on the same line.
 const READY: &str = "ready ";

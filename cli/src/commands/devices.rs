@@ -6,7 +6,7 @@ use mesh_protocol::thunk::Devices;
 use mesh_sandbox::devices::{self, DevicePool};
 use mesh_store::Store;
 
-use super::members;
+use crate::node::members;
 
 /// Adds a driver to each kind that has none: that of this machine, or else that of a connected worker.
 pub(super) fn add_drivers(store: &Store, wanted: Devices) -> Result<Devices, String> {

@@ -14,7 +14,7 @@ use mesh_protocol::thunk::Isolation;
 use serde::Serialize;
 use tempfile::{NamedTempFile, TempDir};
 
-use crate::config::home::TEMPORARY_LOCK as LOCK;
+use crate::home::TEMPORARY_LOCK as LOCK;
 
 const PREFIX: &str = "mesh-node-";
 

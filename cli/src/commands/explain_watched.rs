@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use mesh_recorder::{Ground, Maker, Source, Standing};
 use serde_json::{Value, json};
 
-use super::print_line;
 use crate::error::CliError;
+use crate::output::print_line;
 
 /// Maximum number of paths in a list for people.
 const SHOWN: usize = 20;

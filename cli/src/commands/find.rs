@@ -5,10 +5,11 @@ use mesh_protocol::name::ObjectName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::records::RecordKey;
 
-use super::{print_line, request_node, short};
 use crate::args::FindArgs;
 use crate::error::CliError;
 use crate::exit;
+use crate::node::{request_node, unexpected_reply};
+use crate::output::print_line;
 
 pub(crate) fn run(args: &FindArgs) -> Result<(), CliError> {
     let name: ObjectName = args.name.parse()?;
@@ -17,7 +18,7 @@ pub(crate) fn run(args: &FindArgs) -> Result<(), CliError> {
         ObjectName::Value(value) => RecordKey::Provider(value.digest()),
     };
     let Reply::Whereabouts(found) = request_node(&Request::Find(key))? else {
-        return Err(super::unexpected_reply());
+        return Err(unexpected_reply());
     };
     if args.json {
         print_line(json(&found))?;
@@ -38,14 +39,14 @@ fn lines(found: &ObjectLocations) -> Result<(), CliError> {
         print_line("here")?;
     }
     for (peer, name) in &found.providers {
-        print_line(format_args!("{}  {name}", short(*peer)))?;
+        print_line(format_args!("{}  {name}", peer.short()))?;
     }
     let Some((reduction, publisher)) = &found.reduction else { return Ok(()) };
     for (tag, output) in &reduction.outputs {
         print_line(format_args!("#{tag}  {}", serde_json::json!(output)))?;
     }
     let executor: String = reduction.executor.chars().take(16).collect();
-    print_line(format_args!("run by {executor}, according to {}", short(*publisher)))
+    print_line(format_args!("run by {executor}, according to {}", publisher.short()))
 }
 
 fn json(found: &ObjectLocations) -> serde_json::Value {

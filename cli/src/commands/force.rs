@@ -25,10 +25,10 @@ use super::reliance::Reliance;
 use super::run_result::RunResult;
 use super::{output_streams, runtime, session};
 use crate::args::ForceArgs;
-use crate::config::{BuildSettings, Config, home, must_rerun};
+use crate::config::{BuildSettings, Config, must_rerun};
 use crate::error::CliError;
-use crate::exit;
 use crate::ui::BuildConsole;
+use crate::{exit, home};
 
 /// State that both forms of the command share.
 #[derive(Clone)]

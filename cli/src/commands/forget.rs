@@ -15,14 +15,15 @@ use mesh_recorder::{Maker, Recorder};
 use mesh_runner::test;
 use mesh_store::{Store, Topic};
 
-use super::job_home::TICKET_VARIABLE;
-use super::{counted, explain, members, request_node, status};
+use super::explain;
 use crate::args::ForgetArgs;
-use crate::config::home;
+use crate::environment::TICKET_VARIABLE;
 use crate::error::CliError;
-use crate::exit;
 use crate::history::History;
-use crate::ui::stderr;
+use crate::node::{members, request_node};
+use crate::store::with_store;
+use crate::text::counted;
+use crate::{exit, home, stderr};
 
 pub(crate) fn run(args: &ForgetArgs) -> Result<(), CliError> {
     let (mut contents, mut others) = (BTreeSet::new(), Vec::new());
@@ -33,7 +34,7 @@ pub(crate) fn run(args: &ForgetArgs) -> Result<(), CliError> {
         }
     }
     if !contents.is_empty() {
-        home::with_store(|store| {
+        with_store(|store| {
             let (names, meant) = (makers_of(store, &contents)?, counted(contents.len(), "object"));
             forget_results(store, Made { names, contents, command: None }, &meant)
         })?;
@@ -44,10 +45,10 @@ pub(crate) fn run(args: &ForgetArgs) -> Result<(), CliError> {
 fn forget(meant: &str) -> Result<(), CliError> {
     if let Ok(ObjectName::Thunk(thunk, _)) = meant.parse() {
         let made = Made { names: vec![thunk], ..Made::default() };
-        return home::with_store(|store| forget_results(store, made, meant));
+        return with_store(|store| forget_results(store, made, meant));
     }
     let Ok(file) = explain::absolute(Path::new(meant)) else { return forget_member(meant) };
-    let has_forgotten = home::with_store(|store| forget_file(store, &file, meant))?;
+    let has_forgotten = with_store(|store| forget_file(store, &file, meant))?;
     if has_forgotten { Ok(()) } else { forget_member(meant) }
 }
 
@@ -184,7 +185,7 @@ fn forget_results(store: &Store, made: Made, meant: &str) -> Result<(), CliError
 fn withdraw(store: &Store, marks: &[RunMark]) -> Result<(), CliError> {
     let has_team = || {
         std::env::var_os(TICKET_VARIABLE).is_some_and(|it| !it.is_empty())
-            || status::saved_membership().is_some_and(|it| it.members().next().is_some())
+            || members::saved_membership().is_some_and(|it| it.members().next().is_some())
     };
     if !marks.is_empty()
         && let Some(reason) = control::withdraw(&home::directory()?, store, marks)?

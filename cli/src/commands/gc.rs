@@ -2,12 +2,13 @@
 
 use mesh_store::gc::{GcOptions, GcReport, RELEASE_TIMEOUT};
 
-use super::{counted, print_line, size};
 use crate::args::GcArgs;
-use crate::config::{self, Config, home};
+use crate::config::{self, Config};
 use crate::error::CliError;
-use crate::tool_call;
-use crate::ui::stderr;
+use crate::output::print_line;
+use crate::store::open_store;
+use crate::text::{counted, size};
+use crate::{call_service, stderr};
 
 pub(crate) fn run(args: &GcArgs) -> Result<(), CliError> {
     let quota = if args.clear { Some(0) } else { args.quota };
@@ -16,7 +17,7 @@ pub(crate) fn run(args: &GcArgs) -> Result<(), CliError> {
     let quota = settings.quota_bytes;
     let quota_bytes = quota.value;
     // Not closed by `Store::close`, which would collect garbage down to the home's own quota.
-    let store = home::open_store()?;
+    let store = open_store()?;
     let options = GcOptions { quota_bytes, dry_run: args.dry_run };
     let results = match args.clear {
         true => store.clear_memo(args.dry_run)?,
@@ -60,7 +61,7 @@ pub(crate) fn run(args: &GcArgs) -> Result<(), CliError> {
         stderr::write_line(format_args!(
             "hint: objects are in use while a command runs, and for {} s after a call such as `mesh cc`; \
              repeat this afterwards. `mesh store stats` counts the pinned ones",
-            tool_call::IDLE.as_secs()
+            call_service::IDLE.as_secs()
         ));
     }
     Ok(())

@@ -12,9 +12,10 @@ use mesh_store::{ExportOptions, Store};
 use super::cat;
 use super::new_directory;
 use super::resolve::{self, Found};
-use crate::args::{GetArgs, is_stream};
+use crate::args::GetArgs;
 use crate::error::CliError;
-use crate::exit;
+use crate::output::is_stream;
+use crate::{exit, output};
 
 pub(crate) fn run(store: &Store, args: &GetArgs) -> Result<(), CliError> {
     let found = resolve::find_anywhere(store, &args.name)?;
@@ -59,7 +60,7 @@ fn get_file(store: &Store, name: ValueName, executable: bool, path: &Path) -> Re
         }
         // A pipe or a device must be written to, not replaced.
         Ok(there) if !there.is_file() => {
-            let mut to = super::output_file::open(path, File::options().write(true))
+            let mut to = output::file::open(path, File::options().write(true))
                 .map_err(CliError::io(path))?;
             return cat::copy(store, name.digest(), &mut |bytes| {
                 to.write_all(bytes).map_err(CliError::io(path))

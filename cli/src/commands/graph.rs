@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use mesh_protocol::name::ThunkName;
 use mesh_store::Store;
 
-use super::{print_line, resolve};
+use super::resolve;
 use crate::args::ThunkGraphArgs;
 use crate::error::CliError;
 use crate::exit;
+use crate::output::print_line;
 
 pub(crate) fn run(store: &Store, args: &ThunkGraphArgs) -> Result<(), CliError> {
     let mut next: Vec<ThunkName> =

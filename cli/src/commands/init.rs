@@ -3,11 +3,12 @@
 use mesh_node::control::{ServeError, with_home_locked};
 use mesh_node::net::membership::{Membership, MembershipError, now_s};
 
-use super::{detach, invite, print_line, resume};
+use super::{detach, invite, resume};
 use crate::args::{InitArgs, InviteArgs};
-use crate::config::{self, Config, home};
+use crate::config::{self, Config};
 use crate::error::CliError;
-use crate::ui::stderr;
+use crate::output::print_line;
+use crate::{home, stderr};
 
 pub(crate) fn run(args: &InitArgs) -> Result<(), CliError> {
     let home = home::directory()?;

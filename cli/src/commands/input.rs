@@ -9,8 +9,8 @@ use mesh_protocol::name::ValueName;
 use mesh_protocol::typed::text::{MARKS, unmarked};
 use mesh_store::Store;
 
-use crate::args::is_stream;
 use crate::error::CliError;
+use crate::output::is_stream;
 
 /// Size of the parts in which UTF-16 is converted.
 const UTF_16_BYTES: u64 = 64 << 10;

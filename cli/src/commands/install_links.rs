@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 
 use mesh_frontend::tool_names_in;
 
-use super::{counted, print_data, print_line};
 use crate::args::InstallLinksArgs;
 use crate::error::CliError;
 use crate::exit;
+use crate::output::{print_data, print_line};
+use crate::text::counted;
 
 pub(crate) fn run(args: &InstallLinksArgs) -> Result<(), CliError> {
     let own = std::env::current_exe().map_err(CliError::io("/proc/self/exe"))?;

@@ -7,11 +7,12 @@ use mesh_node::control::{Reply, Request};
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Roles, Ticket};
 
-use super::{counted, print_line, request_node, time_until, unexpected_reply};
 use crate::args::InviteArgs;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::node::{request_node, unexpected_reply};
+use crate::output::print_line;
+use crate::text::{counted, time_until};
+use crate::{exit, stderr};
 
 /// End of the year 9999, in seconds since 1970.
 const LAST_DATE_S: u64 = 253_402_300_799;

@@ -14,11 +14,9 @@ use mesh_node::net::membership::Membership;
 use mesh_protocol::wire::admission::Ticket;
 use mesh_store::files;
 
-use crate::config::home;
+use crate::environment::TICKET_VARIABLE;
 use crate::error::CliError;
-
-/// Variable with a ticket.
-pub(crate) const TICKET_VARIABLE: &str = "MESH_TICKET";
+use crate::home;
 
 /// File in a home with the id of the ticket to which it belongs.
 const TICKET: &str = "visit.ticket";

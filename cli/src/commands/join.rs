@@ -21,15 +21,18 @@ use tracing_subscriber::filter::Targets;
 use super::detach::{self, Starter};
 use super::ephemeral::{LifeReport, TemporaryHome};
 use super::visit::{self, Visit};
-use super::{input, job_home, one_line, print_line, resume, runtime};
+use super::{input, job_home, resume, runtime};
 use crate::args::{ANNOUNCED, IdleExit, JoinArgs, Metrics};
 use crate::config::running::{Follower, node_rows};
-use crate::config::{self, BuildFlags, Config, JoinSettings, Origin, home};
+use crate::config::{self, BuildFlags, Config, JoinSettings, Origin};
+use crate::environment::TICKET_VARIABLE;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::logging::{self, Log};
-use crate::ui::node_log::NodeLog;
-use crate::ui::{NodeConsole, describe, stderr};
+use crate::logging::Log;
+use crate::logging::node_log::NodeLog;
+use crate::output::print_line;
+use crate::text::{describe, one_line};
+use crate::ui::NodeConsole;
+use crate::{exit, home, logging, stderr};
 
 pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     let started = Instant::now();
@@ -49,7 +52,7 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     let config = Config::of_home()?.with_choices(args)?;
     let settings = JoinSettings::of(&config, args);
     settings.check_hours()?;
-    let filter = logging::parse(&config::log_filter(&config))?;
+    let filter = config::log_filter(&config)?;
     if !args.detached {
         let store = config::store(&config, None).rows();
         config::warn_of_tiny_sizes(settings.rows().iter().chain(&store));
@@ -191,7 +194,7 @@ fn follow_settings(
 /// Returns true for the recipe of a job, whose ticket is that of the variable, and not of the command line.
 pub(crate) fn is_job(args: &JoinArgs) -> bool {
     let is_from_variable =
-        std::env::var(job_home::TICKET_VARIABLE).is_ok_and(|it| it == args.ticket.concat());
+        std::env::var(TICKET_VARIABLE).is_ok_and(|it| it == args.ticket.concat());
     args.ephemeral && (args.detach || args.detached) && is_from_variable
 }
 

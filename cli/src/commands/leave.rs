@@ -11,13 +11,13 @@ use mesh_protocol::wire::admission::Roles;
 use mesh_store::Store;
 use mesh_store::gc::GcOptions;
 
-use super::{counted, runtime, size};
+use super::runtime;
 use crate::args::LeaveArgs;
-use crate::config::home;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::node_log::NodeLog;
-use crate::ui::stderr;
+use crate::logging::node_log::NodeLog;
+use crate::store::open_store;
+use crate::text::{counted, size};
+use crate::{exit, home, stderr};
 
 /// Note of the pins that protect the user's objects while the store is emptied.
 const PIN_NOTE: &str = "put here before `mesh leave`";
@@ -67,7 +67,7 @@ fn remove_data_of_others(
     membership: &Membership,
     args: &LeaveArgs,
 ) -> Result<(), CliError> {
-    let store = home::open_store()?;
+    let store = open_store()?;
     let directory = home.join(submissions::DIRECTORY);
     let jobs = submissions::remove_jobs_of_others(&directory, &store, membership.own())
         .map_err(|error| CliError::new(exit::IO, error))?;

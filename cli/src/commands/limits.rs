@@ -4,10 +4,9 @@ use mesh_node::control::ServeError;
 
 use crate::args::JoinArgs;
 use crate::config::running::{InUse, RESTART, listed, node_rows};
-use crate::config::{Config, JoinSettings, Origin, home};
+use crate::config::{Config, JoinSettings, Origin};
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::{exit, home, stderr};
 
 /// Applies the flags to the running node. Returns false if no node follows the settings of this home.
 pub(super) fn change(

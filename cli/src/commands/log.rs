@@ -5,11 +5,10 @@ use mesh_protocol::thunk::Reduction;
 use mesh_store::Store;
 
 use super::output_streams::OutputStreams;
-use super::{print_bytes, print_line};
 use crate::args::LogArgs;
 use crate::error::CliError;
 use crate::exit;
-use crate::ui::stderr;
+use crate::output::{print_bytes, print_line, print_to_stderr};
 
 pub(crate) fn run(store: &Store, args: &LogArgs) -> Result<(), CliError> {
     let thunk: ThunkName = args.name.parse()?;
@@ -39,6 +38,6 @@ pub(crate) fn run(store: &Store, args: &LogArgs) -> Result<(), CliError> {
         }));
     }
     print_bytes(stdout)?;
-    stderr::write_bytes(stderr)?;
+    print_to_stderr(stderr)?;
     streams.check()
 }

@@ -4,9 +4,10 @@ use mesh_protocol::name::ValueName;
 use mesh_protocol::tree::TreeEntry;
 use mesh_store::Store;
 
-use super::{print_data, print_line, resolve};
+use super::resolve;
 use crate::args::LsArgs;
 use crate::error::CliError;
+use crate::output::{print_data, print_line};
 
 pub(crate) fn run(store: &Store, args: &LsArgs) -> Result<(), CliError> {
     let tree = resolve::find(store, &args.name)?.name();

@@ -6,9 +6,9 @@ use mesh_node::owner::minute_of_week;
 use mesh_protocol::time::Span;
 use mesh_protocol::typed::hours::DAY_MINUTES;
 
-use super::request_node;
 use crate::error::CliError;
-use crate::ui::stderr;
+use crate::node::request_node;
+use crate::stderr;
 
 /// Pauses for a time, or without an end.
 pub(crate) fn pause(time: Option<Span>) -> Result<(), CliError> {

@@ -11,16 +11,17 @@ use mesh_protocol::thunk::Isolation;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::roster::Profile;
 
-use super::{counted, members, node_status, print_line, short, try_node};
 use crate::args::JsonArgs;
-use crate::config::home;
 use crate::error::CliError;
-use crate::ui::stderr;
+use crate::node::{members, node_status, try_node, unexpected_reply};
+use crate::output::print_line;
+use crate::text::counted;
+use crate::{home, stderr};
 
 pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
     let peers = match try_node(&Request::Peers)? {
         Some(Reply::Peers(peers)) => peers,
-        Some(_) => return Err(super::unexpected_reply()),
+        Some(_) => return Err(unexpected_reply()),
         None => {
             let membership = Membership::open(&home::directory()?)?.ok_or(ServeError::NoMember)?;
             Peers::at_rest(&membership)
@@ -37,7 +38,7 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
             "mesh: no node runs on this machine; the list is from its last run (`mesh join` starts it)",
         );
     }
-    print_line(format_args!("self       {}  {}", short(peers.own), peers.name))?;
+    print_line(format_args!("self       {}  {}", peers.own.short(), peers.name))?;
     for member in &peers.members {
         let own = by_peer.get(&member.peer).copied();
         print_line(line(member, own, route(member, own, &details), &suspicions))?;
@@ -98,7 +99,7 @@ fn line(
     let round_trip = member.round_trip.filter(|_| member.is_connected);
     let round_trip =
         round_trip.map_or(String::new(), |span| format!("  {:.1} ms", span.us() as f64 / 1000.0));
-    let (peer, name, roles) = (short(member.peer), &member.name, member.roles);
+    let (peer, name, roles) = (member.peer.short(), &member.name, member.roles);
     let suspicion = suspicions.get(&member.peer);
     let suspicion = suspicion.map_or(String::new(), |what| format!("  suspect: {what}"));
     let ephemeral = if member.is_ephemeral { "  ephemeral" } else { "" };

@@ -9,14 +9,15 @@ use mesh_protocol::disclosure::Rule;
 use mesh_recorder::RecordedCommand;
 use mesh_runner::{OffloadPolicy, Reach, SessionOptions};
 
-use super::members;
 use crate::args::{Jobs, PoolArgs};
-use crate::config::{BuildFlags, BuildSettings, Config, home};
+use crate::config::{BuildFlags, BuildSettings, Config};
 use crate::error::CliError;
-use crate::exit;
+use crate::node::members;
 use crate::record::{Setting, Unit};
-use crate::ui::{escaped, news_of, stderr};
+use crate::text::escaped;
+use crate::ui::news_of;
 use crate::views::Account;
+use crate::{exit, home, stderr};
 
 /// Explanation for a user whose variables may be missing.
 pub(super) const FIXED_ENVIRONMENT: &str =

@@ -8,8 +8,8 @@ use mesh_node::control::{AskError, Subscription};
 use serde_json::Value;
 use tokio::time::timeout;
 
-use super::no_node_error;
 use crate::error::CliError;
+use crate::node::no_node_error;
 use crate::views::statistics::Statistics;
 
 /// Interval between attempts to reach the node.

@@ -10,11 +10,14 @@ use mesh_recorder::private_files;
 use mesh_store::Store;
 use mesh_store::privacy::{Inquiry, Naming};
 
-use super::{input, one_line, print_line, try_node};
+use super::input;
 use crate::args::{PutArgs, VariableArgs};
 use crate::config::{Config, SendSettings};
 use crate::error::CliError;
-use crate::ui::stderr;
+use crate::node::try_node;
+use crate::output::print_line;
+use crate::stderr;
+use crate::text::one_line;
 
 pub(crate) fn run(store: &Store, args: &PutArgs) -> Result<(), CliError> {
     let settings = SendSettings::of(&Config::of_project()?);

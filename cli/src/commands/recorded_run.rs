@@ -8,14 +8,14 @@ use mesh_recorder::{ItemStreams, RecordOptions, RecordedCommand, Role, Uncacheab
 use mesh_runner::{Command, Inline, Need, Ran, Runner, Session, SessionOptions, Task};
 use mesh_store::Store;
 
-use super::{counted, pool, runtime};
+use super::{pool, runtime};
 use crate::args::{PoolArgs, RunArgs};
-use crate::config::{BuildSettings, Config, home};
+use crate::config::{BuildSettings, Config};
 use crate::error::CliError;
-use crate::exit;
 use crate::record::{Setting, Summary, Unit};
-use crate::ui::stderr;
+use crate::text::counted;
 use crate::views::{Account, closing};
+use crate::{exit, home, stderr};
 
 pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
     let settings = BuildSettings::of(&Config::of_project()?, args.into());

@@ -16,10 +16,11 @@ use mesh_store::Store;
 use mesh_supervisor::FinishedStep;
 
 use super::runtime::{self, Termination};
-use super::{counted, members};
 use crate::error::CliError;
-use crate::exit;
 use crate::history::History;
+use crate::node::members;
+use crate::text::counted;
+use crate::{exit, stderr};
 
 /// Maximum number of files that an error names.
 const OUTPUTS_NAMED: usize = 20;
@@ -77,10 +78,8 @@ impl Reliance {
     /// Fails if the project has received results that were withdrawn meanwhile. With `has_reused`, the command has
     /// found unconfirmed results in the memo, which any project may have received. Blocks.
     pub(super) fn check(&self, has_reused: bool) -> Result<(), CliError> {
-        let settlement = self.settle(
-            has_reused,
-            Some(&|note| crate::ui::stderr::write_line(format!("mesh: {note}"))),
-        );
+        let settlement =
+            self.settle(has_reused, Some(&|note| stderr::write_line(format!("mesh: {note}"))));
         self.check_build(&settlement, None)
     }
 

@@ -11,9 +11,9 @@ use mesh_protocol::tree::TreeEntry;
 use mesh_protocol::wire::records::RecordKey;
 use mesh_store::{Store, StoreError};
 
-use crate::commands::{fetch_by_node, try_node};
 use crate::error::CliError;
 use crate::exit;
+use crate::node::{fetch_by_node, try_node};
 
 /// Result of resolving a name.
 pub(crate) enum Found {

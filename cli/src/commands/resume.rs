@@ -8,8 +8,7 @@ use mesh_node::net::identity::{Replace, write_private};
 use mesh_store::{boot_id, files};
 
 use super::{detach, service};
-use crate::config::home;
-use crate::ui::stderr;
+use crate::{home, stderr};
 
 /// Maximum size of the file, which has a boot id.
 const MARK_BYTES: u64 = 256;

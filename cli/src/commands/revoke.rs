@@ -7,12 +7,10 @@ use mesh_protocol::membership::Holders;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::admission::{Cohort, Roles, Ticket, TicketId};
 
-use super::{members, request_node, tickets};
 use crate::args::RevokeArgs;
-use crate::config::home;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::node::{members, request_node, valid_tickets};
+use crate::{exit, home, stderr};
 
 pub(crate) fn run(args: &RevokeArgs) -> Result<(), CliError> {
     let found = members::find_known(&args.peer);
@@ -101,7 +99,7 @@ fn ticket_meant_by(text: &str) -> Option<Cohort> {
     let is_whole =
         id.len() == 2 * size_of::<TicketId>() && id.bytes().all(|it| it.is_ascii_hexdigit());
     let is_open = || {
-        tickets::all().is_ok_and(|all| all.iter().any(|it| it.ticket.to_string().starts_with(&id)))
+        valid_tickets().is_ok_and(|all| all.iter().any(|it| it.ticket.to_string().starts_with(&id)))
     };
     let named = id
         .strip_prefix("ci@")

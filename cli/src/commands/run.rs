@@ -28,14 +28,14 @@ use serde_json::{Map, Value, json};
 use super::output_streams::{self, OutputStreams};
 use super::output_writer::OutputWriter;
 use super::run_result::{RunResult, status};
-use super::{
-    devices, image, print_bytes, print_line, recorded_run, run_guards, runtime, session, withheld,
-};
+use super::{devices, image, recorded_run, run_guards, runtime, session, withheld};
 use crate::args::{RunArgs, SandboxArgs};
-use crate::config::{BuildSettings, Config, home};
+use crate::config::{BuildSettings, Config};
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::{BuildConsole, stderr};
+use crate::output::{print_bytes, print_line, print_to_stderr};
+use crate::store::with_store;
+use crate::ui::BuildConsole;
+use crate::{exit, stderr};
 
 /// Result of the command, from this run or from the memo.
 struct CommandResult {
@@ -46,7 +46,7 @@ struct CommandResult {
 
 pub(crate) fn run(args: &RunArgs) -> Result<u8, CliError> {
     let umask = read_umask();
-    home::with_store(|store| run_in(store, args, umask))
+    with_store(|store| run_in(store, args, umask))
 }
 
 fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
@@ -376,7 +376,7 @@ async fn execute(
 /// Prints the output of the command, and then a notice if some of it was cut off. Returns true if it is complete.
 pub(super) fn show(store: &Store, stdout: ValueName, stderr: ValueName) -> Result<bool, CliError> {
     let streams = OutputStreams::read(store, stdout, stderr)?;
-    stderr::write_bytes(&streams.stderr.bytes)?;
+    print_to_stderr(&streams.stderr.bytes)?;
     let printed = print_bytes(&streams.stdout.bytes);
     streams.notice().into_iter().for_each(stderr::write);
     printed.map(|()| streams.check().is_ok())

@@ -10,6 +10,7 @@ use mesh_store::Store;
 
 use crate::error::CliError;
 use crate::exit;
+use crate::output::print_line;
 
 /// Directories that are writable in every sandbox.
 const SCRATCH: [&str; 2] = ["/tmp", "/dev/shm"];
@@ -35,9 +36,7 @@ pub(crate) fn print_repeatable() -> Result<(), CliError> {
     let lines: Vec<Vec<String>> = serde_json::from_reader(std::io::stdin().lock())
         .map_err(|error| CliError::new(exit::DATA, error))?;
     let more = super::pool::repeatable_tools()?;
-    super::print_line(serde_json::Value::from_iter(
-        lines.iter().map(|it| is_repeatable_call(it, &more)),
-    ))
+    print_line(serde_json::Value::from_iter(lines.iter().map(|it| is_repeatable_call(it, &more))))
 }
 
 /// Returns a thunk that does not drop the command's only files, and that no other call has unless it `is_reusable`.

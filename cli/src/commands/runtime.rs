@@ -5,6 +5,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::error::CliError;
+use crate::home;
 
 /// Number of cores per worker thread. Few are enough, because jobs run in processes and threads of their own.
 const CORES_PER_WAITER: usize = 4;
@@ -32,7 +33,7 @@ fn with_drivers(mut builder: Builder) -> std::io::Result<Runtime> {
     match mesh_watch::packet::has_socket_pairs() {
         true => builder.enable_all().build(),
         // Plain commands need only timers.
-        false if crate::confinement::is_plain() => builder.enable_time().build(),
+        false if home::is_plain() => builder.enable_time().build(),
         false => Err(std::io::Error::other("Unix sockets are forbidden here; allow them")),
     }
 }

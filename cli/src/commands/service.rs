@@ -14,12 +14,10 @@ use mesh_protocol::name::Digest;
 use mesh_store::files;
 
 use self::unit::{MARK, Unit};
-use super::print_bytes;
 use crate::args::ServiceInstallArgs;
-use crate::config::home;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::output::print_bytes;
+use crate::{exit, home, stderr};
 
 /// Name of the unit of a user's first home.
 const FIRST: &str = "mesh";

@@ -13,12 +13,12 @@ use rustix::process::Signal;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::args::WorkArgs;
-use crate::config::{BuildSettings, home};
+use crate::config::BuildSettings;
 use crate::error::CliError;
-use crate::exit;
 use crate::record::{Setting, Unit};
 use crate::ui::{BuildConsole, Verbosity};
 use crate::views::Account;
+use crate::{exit, home};
 
 /// Begins the account of the session, and returns its console. `command` is that of its only thunk.
 pub(super) fn console(

@@ -1,10 +1,12 @@
 //! `mesh stats`: the statistics of this home, the size of its store, its credit, and those of its team.
 
 use super::credit::CreditReport;
-use super::print_line;
 use crate::args::{JoinArgs, StatsArgs};
-use crate::config::{Config, JoinSettings, home};
+use crate::config::{Config, JoinSettings};
 use crate::error::CliError;
+use crate::home;
+use crate::output::print_line;
+use crate::store::with_store;
 use crate::views::statistics::{Statistics, StoreSize, update};
 use crate::views::team_use::TeamUse;
 
@@ -16,7 +18,7 @@ pub(crate) fn run(args: &StatsArgs) -> Result<(), CliError> {
     let (config, join) = (Config::of_home()?, JoinArgs::default());
     let config = config.clone().with_choices(&join).unwrap_or(config);
     let cap_bytes = JoinSettings::of(&config, &join).disk.value.0.unwrap_or(u64::MAX);
-    let store = home::with_store(|store| {
+    let store = with_store(|store| {
         let stats = store.stats()?;
         let bytes = stats.blob_bytes + stats.derived_bytes;
         Ok(StoreSize { bytes, quota_bytes: store.quota_bytes().min(cap_bytes) })

@@ -1,17 +1,17 @@
 //! `mesh status`
 
-use mesh_node::control::{NodeStatus, PeerStatus, Reply, Request, RevokedBy, ask};
-use mesh_node::net::membership::Membership;
+use mesh_node::control::{NodeStatus, PeerStatus, Reply, Request, ask};
 use mesh_node::records::CopyCounts;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::sharing::Rest;
-use mesh_protocol::wire::admission::PeerRegistry as _;
 use serde_json::{Value, json};
 
-use super::{counted, no_node_error, node_status, print_line, short, size, time_until};
 use crate::args::JsonArgs;
-use crate::config::home;
 use crate::error::CliError;
+use crate::home;
+use crate::node::{members, no_node_error, node_status};
+use crate::output::print_line;
+use crate::text::{counted, size, time_until};
 
 pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
     let Some(mut status) = node_status()? else {
@@ -20,7 +20,7 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
         }
         return Err(no_node_error());
     };
-    let details = super::members::details()?.unwrap_or_default();
+    let details = members::details()?.unwrap_or_default();
     let rest = rest()?.filter(|_| status.held.is_some());
     status.held = rest.as_ref().map(|rest| rest.reason).or(status.held);
     if args.json {
@@ -38,7 +38,7 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
     let CopyCounts { kept, waiting, .. } = details.copies;
     let copies = (kept + waiting > 0)
         .then(|| format!("copies: {} here, {waiting} to send or check", counted(kept, "result")));
-    let connected = super::members::peers()?.members.iter().filter(|it| it.is_connected).count();
+    let connected = members::peers()?.members.iter().filter(|it| it.is_connected).count();
     lines(&status, connected, rest.as_ref())
         .into_iter()
         .chain(copies)
@@ -67,12 +67,14 @@ fn rest_details(rest: &Rest, has_guests: bool) -> String {
 fn lines(status: &NodeStatus, connected: usize, rest: Option<&Rest>) -> Vec<String> {
     let NodeStatus { own, name, slots, given, own_cores, others_cores, .. } = status;
     let mut lines = vec![
-        format!("{name} ({}){}", short(*own), super::peers::peculiarities(&status.profile)),
+        format!("{name} ({}){}", own.short(), super::peers::peculiarities(&status.profile)),
         format!(
             "cores: {own_cores} busy for own builds, {others_cores} for others; {slots} in all, {given} for others"
         ),
     ];
-    lines.extend(status.revoked.map(|by| revocation_line(by, saved_membership().as_ref())));
+    lines.extend(
+        status.revoked.map(|by| members::revocation_line(by, members::saved_membership().as_ref())),
+    );
     let details = rest.map_or_default(|rest| rest_details(rest, *others_cores > 0));
     lines.extend(status.held.map(|it| format!("accepts no steps from others: {it}{details}")));
     lines.extend(status.metrics.map(|address| format!("metrics: http://{address}/metrics")));
@@ -107,37 +109,8 @@ fn work(status: &NodeStatus, connected: usize) -> Vec<String> {
     lines
 }
 
-/// Returns a warning if this machine was revoked. Does not ask the node, for which a build must not wait.
-pub(super) fn revocation_warning(membership: &Membership) -> Option<String> {
-    let line = revocation_line(membership.revoked_by()?, Some(membership));
-    Some(format!("the mesh takes no work from this machine: it was {line}"))
-}
-
-pub(super) fn saved_membership() -> Option<Membership> {
-    Membership::open(&home::directory().ok()?).ok()?
-}
-
-/// Returns the line that reports this machine's revocation, and how it can rejoin.
-fn revocation_line(by: RevokedBy, membership: Option<&Membership>) -> String {
-    let admin = membership.filter(|it| !it.is_revoked(it.own()));
-    let admin = admin.and_then(|it| it.admitted_by());
-    let admin = admin.map(|it| format!("{}, the admin that admitted this machine", it.name));
-    let cause = match (by, admin) {
-        (RevokedBy::Signed, None) => "by an admin".to_owned(),
-        (RevokedBy::Signed, Some(admin)) => format!("together with {admin}"),
-        (RevokedBy::Word(peer), None) => format!("according to {}", short(peer)),
-        (RevokedBy::Word(peer), Some(admin)) => {
-            format!("according to {}, perhaps together with {admin}", short(peer))
-        }
-    };
-    format!(
-        "revoked {cause}; to rejoin: mesh leave, remove identity/node.key in MESH_HOME, and join \
-         with a new ticket"
-    )
-}
-
 fn peer_line(peer: &PeerStatus) -> String {
-    let id = peer.peer.map_or_default(short);
+    let id = peer.peer.map_or_default(|it| it.short());
     let mut line = format!("  {id}  {}", peer.name.as_deref().unwrap_or("(not a member)"));
     if let Some((leases, cores)) = peer.works {
         line += &format!("  runs {leases} for us on {}", counted(cores, "core"));

@@ -2,10 +2,9 @@
 
 use mesh_node::control::{NodeProcess, stop, take_last_warning, wait_for_end};
 
-use super::no_node_error;
-use crate::config::home;
 use crate::error::CliError;
-use crate::ui::stderr;
+use crate::node::no_node_error;
+use crate::{home, stderr};
 
 pub(crate) fn run() -> Result<(), CliError> {
     let home = home::directory()?;

@@ -4,11 +4,11 @@ use std::io::IsTerminal;
 
 use mesh_store::Store;
 
-use super::{counted, print_line, size};
 use crate::args::JsonArgs;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::output::print_line;
+use crate::text::{counted, size};
+use crate::{exit, stderr};
 
 pub(crate) fn verify(store: &Store, args: &JsonArgs) -> Result<(), CliError> {
     let live = std::io::stderr().is_terminal();

@@ -10,11 +10,13 @@ use mesh_protocol::thunk::Thunk;
 use mesh_protocol::typed::text;
 use mesh_store::Store;
 
-use super::{devices, input, output_file, print_line, put, resolve};
+use super::{devices, input, put, resolve};
 use crate::args::{ThunkCreateArgs, ThunkShowArgs};
-use crate::config::{Config, SendSettings, home};
+use crate::config::{Config, SendSettings};
 use crate::error::CliError;
-use crate::exit;
+use crate::output::print_line;
+use crate::store::with_store;
+use crate::{exit, output};
 
 pub(crate) fn create(args: &ThunkCreateArgs) -> Result<(), CliError> {
     let text = read_text(&args.file)?;
@@ -27,12 +29,12 @@ pub(crate) fn create(args: &ThunkCreateArgs) -> Result<(), CliError> {
         Some(path) => {
             let thunk = Thunk::from_json(&text).map_err(|error| wrong(&error))?;
             let (name, bytes) = thunk.encode().map_err(|error| wrong(&error))?;
-            output_file::create(path)
+            output::file::create(path)
                 .and_then(|mut file| file.write_all(&bytes))
                 .map_err(CliError::io(path))?;
             name
         }
-        None => home::with_store(|store| {
+        None => with_store(|store| {
             let parsed = Thunk::with_contents(&text, &|wanted| devices::add_drivers(store, wanted));
             let (thunk, contents) = parsed.map_err(|error| wrong(&error))?;
             let (name, bytes) = thunk.encode().map_err(|error| wrong(&error))?;

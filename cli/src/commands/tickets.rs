@@ -1,19 +1,20 @@
 //! `mesh tickets` and `mesh withdraw`
 
-use mesh_node::control::{Reply, Request, TicketInfo};
+use mesh_node::control::{Request, TicketInfo};
 use mesh_protocol::wire::admission::{Ticket, TicketError};
 
-use super::{print_line, request_node, time_until, unexpected_reply};
 use crate::args::{JsonArgs, WithdrawArgs};
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::node::{request_node, valid_tickets};
+use crate::output::print_line;
+use crate::text::time_until;
+use crate::{exit, stderr};
 
 /// Minimum number of digits of a ticket's id.
 const DIGITS_MIN: usize = 4;
 
 pub(crate) fn list(args: &JsonArgs) -> Result<(), CliError> {
-    let tickets = all()?;
+    let tickets = valid_tickets()?;
     if args.json {
         return print_line(serde_json::Value::from_iter(tickets.iter().map(json)));
     }
@@ -30,7 +31,7 @@ pub(crate) fn withdraw(args: &WithdrawArgs) -> Result<(), CliError> {
         Err(error @ TicketError::Several) => return Err(CliError::new(exit::DATA, error)),
         Err(_) => text.trim().to_ascii_lowercase(),
     };
-    let tickets = all()?;
+    let tickets = valid_tickets()?;
     let is_meant = |ticket: &&TicketInfo| {
         meant.len() >= DIGITS_MIN && ticket.ticket.to_string().starts_with(&meant)
     };
@@ -46,13 +47,6 @@ pub(crate) fn withdraw(args: &WithdrawArgs) -> Result<(), CliError> {
     request_node(&Request::Withdraw(ticket.ticket))?;
     stderr::write_line(format_args!("mesh: ticket {} is no longer valid", ticket.ticket));
     Ok(())
-}
-
-pub(super) fn all() -> Result<Vec<TicketInfo>, CliError> {
-    match request_node(&Request::Tickets)? {
-        Reply::Tickets(tickets) => Ok(tickets),
-        _ => Err(unexpected_reply()),
-    }
 }
 
 fn line(ticket: &TicketInfo) -> String {

@@ -20,13 +20,15 @@ use mesh_protocol::wire::admission::{Roles, Ticket};
 use mesh_store::files;
 use rustix::process::{Signal, getpid, kill_process};
 
-use super::job_home::{TICKET_VARIABLE, is_of_no_member};
-use super::{counted, detach, members, stop};
+use super::job_home::is_of_no_member;
+use super::{detach, stop};
 use crate::args::{WorkArgs, spelling};
-use crate::config::{self, BuildFlags, BuildSettings, Config, Origin, home};
+use crate::config::{self, BuildFlags, BuildSettings, Config, Origin};
+use crate::environment::TICKET_VARIABLE;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::node::members;
+use crate::text::counted;
+use crate::{exit, home, stderr};
 
 /// Default name of a job. The admin appends the id of the ticket.
 pub(super) const NAME: &str = "ci@";

@@ -12,10 +12,11 @@ use mesh_store::privacy::{Naming, Privacy};
 use mesh_store::{Store, files};
 use serde_json::json;
 
-use super::print_line;
 use crate::args::{VariableArgs, WithheldArgs};
-use crate::config::{BuildFlags, BuildSettings, Config, SendSettings, home};
+use crate::config::{BuildFlags, BuildSettings, Config, SendSettings};
 use crate::error::CliError;
+use crate::home;
+use crate::output::print_line;
 use crate::ui::BuildConsole;
 
 /// Minimum length of a value that is looked for in other data. Shorter ones occur by chance.

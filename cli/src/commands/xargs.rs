@@ -16,13 +16,15 @@ use mesh_runner::xargs::{
 use mesh_runner::{Reach, Runner, Stage};
 use mesh_store::Store;
 
-use super::{counted, input, output_file, print_bytes, runtime};
+use super::{input, runtime};
 use crate::args::XargsArgs;
 use crate::error::CliError;
-use crate::exit;
+use crate::output::print_bytes;
 use crate::record::summary::{Counts, Unit};
-use crate::ui::{JobLine, Verbosity, escaped, stderr};
+use crate::text::{counted, escaped, line_of};
+use crate::ui::{JobLine, Verbosity};
 use crate::views::closing;
+use crate::{exit, output, stderr};
 
 /// Maximum exit code that counts failures, as in GNU parallel.
 const FAILURES_MAX: u64 = 101;
@@ -306,13 +308,8 @@ fn job_log(path: &Path, args: &XargsArgs, is_resumed: bool) -> Result<JobLog, Cl
     let appends = is_resumed || skip != Skip::Nothing || continued.is_some();
     let mut options = File::options();
     options.read(true).write(true).create(true).append(appends).truncate(!appends);
-    let file = output_file::open(path, &options).map_err(CliError::io(path))?;
+    let file = output::file::open(path, &options).map_err(CliError::io(path))?;
     Ok(JobLog::new(file, path, appends.then_some(skip))?)
-}
-
-/// Formats a command for a shell.
-pub(super) fn line_of(words: &[impl AsRef<OsStr>]) -> String {
-    mesh_runner::xargs::line_of(words).to_string_lossy().into_owned()
 }
 
 pub(super) struct Totals(pub(super) Counts);

@@ -3,8 +3,9 @@
 use std::path::Path;
 
 use super::table::MachineKeys;
-use super::{BuildFlags, BuildSettings, Config, JoinSettings, home, running, syntax};
+use super::{BuildFlags, BuildSettings, Config, JoinSettings, running, syntax};
 use crate::args::JoinArgs;
+use crate::home;
 
 /// Returns the advice for words that may name a key and its value.
 pub(crate) fn for_words(words: &[&str]) -> String {

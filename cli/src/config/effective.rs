@@ -1,6 +1,5 @@
 //! Settings in effect: flags override the environment, which overrides the file, which overrides defaults.
 
-use mesh_frontend::PathMapping;
 use mesh_node::driver::Offload;
 use mesh_node::net::swarm::{RelayLimits, SwarmConfig};
 use mesh_node::node::{NodeOptions, cores};
@@ -9,17 +8,18 @@ use mesh_node::transfer::CapOptions;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_sandbox::{SandboxOptions, huge_pages};
 use mesh_supervisor::ExecutionResources;
+use tracing_subscriber::filter::Targets;
 
 use super::file::Config;
-use super::home;
+use super::flags::BuildFlags;
 use super::setting::{Origin, Row, Setting};
 use super::table::{
     BuildSettings, JoinSettings, LISTEN, MachineSettings, SendSettings, StoreSettings,
 };
-use crate::args::{BuildArgs, ForceArgs, GuestPriority, InferArgs, JoinArgs, RunArgs, WorkArgs};
+use crate::args::{GuestPriority, JoinArgs, WorkArgs};
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::logging::FILTER_FORM;
+use crate::{exit, home, logging, stderr};
 
 /// Size below which a limit is probably a mistake.
 const TINY_BYTES: u64 = 1 << 20;
@@ -29,9 +29,12 @@ pub(crate) fn name(config: &Config, flag: Option<&String>) -> Setting<String> {
     MachineSettings::resolve(&config.keys, flag, None).name
 }
 
-/// Returns the log filter.
-pub(crate) fn log_filter(config: &Config) -> Setting<String> {
-    MachineSettings::resolve(&config.keys, None, None).log
+/// Parses the log filter.
+pub(crate) fn log_filter(config: &Config) -> Result<Targets, CliError> {
+    let Setting { value, origin } = MachineSettings::resolve(&config.keys, None, None).log;
+    logging::filter(&value).ok_or_else(|| {
+        CliError::new(exit::USAGE, format_args!("{origin}: {value:?}; allowed: {FILTER_FORM}"))
+    })
 }
 
 /// Returns the settings of the store.
@@ -56,7 +59,9 @@ impl JoinSettings {
         let machine = MachineSettings::resolve(&config.keys, args.name.as_ref(), args.engine);
         let send = SendSettings::of(config);
         let defaults = NodeOptions::default();
-        Self::resolve(&config.keys.join, args, &defaults, config.is_lent(args), machine, send)
+        // An owner who lends this machine gets other defaults.
+        let is_lent = args.owner.volunteer.or(config.keys.join.lent.as_ref().map(|it| it.value));
+        Self::resolve(&config.keys.join, args, &defaults, is_lent == Some(true), machine, send)
     }
 
     /// Refuses stored hours that have several meanings. Commands that do not use them still work.
@@ -137,57 +142,10 @@ impl JoinSettings {
     }
 }
 
-/// Flags that override the `build` keys of the file.
-#[derive(Clone, Copy, Default, Debug)]
-pub(crate) struct BuildFlags {
-    pub(crate) slots: Option<u32>,
-    pub(crate) local: Option<bool>,
-    pub(crate) keep_going: Option<bool>,
-    pub(crate) eager: Option<bool>,
-    pub(crate) no_bind: Option<bool>,
-    pub(crate) map_paths: Option<PathMapping>,
-    pub(crate) quiet: Option<bool>,
-}
-
-impl From<&BuildArgs> for BuildFlags {
-    fn from(args: &BuildArgs) -> Self {
-        let BuildArgs { keep_going, eager, no_bind, map_paths, quiet, .. } = *args;
-        Self { keep_going, eager, no_bind, map_paths, quiet, ..Self::from(&args.work) }
-    }
-}
-
-impl From<&InferArgs> for BuildFlags {
-    fn from(args: &InferArgs) -> Self {
-        Self { map_paths: args.map_paths, quiet: args.quiet, ..Self::default() }
-    }
-}
-
-impl From<&ForceArgs> for BuildFlags {
-    fn from(args: &ForceArgs) -> Self {
-        let ForceArgs { keep_going, quiet, .. } = *args;
-        // Each line gets its own answer.
-        let keep_going = keep_going.or((args.names == ["-"]).then_some(true));
-        Self { keep_going, quiet, ..Self::from(&args.work) }
-    }
-}
-
-impl From<&RunArgs> for BuildFlags {
-    fn from(args: &RunArgs) -> Self {
-        Self { quiet: args.quiet, ..Self::from(&args.work) }
-    }
-}
-
-impl From<&WorkArgs> for BuildFlags {
-    fn from(args: &WorkArgs) -> Self {
-        Self { slots: args.slots(), local: args.local, ..Self::default() }
-    }
-}
-
 impl BuildSettings {
     pub(crate) fn of(config: &Config, flags: BuildFlags) -> Self {
-        let MachineSettings { engine, huge_pages, .. } =
-            MachineSettings::resolve(&config.keys, None, None);
-        Self::resolve(&config.keys.build, flags, SendSettings::of(config), engine, huge_pages)
+        let machine = MachineSettings::resolve(&config.keys, None, None);
+        Self::resolve(&config.keys.build, flags, SendSettings::of(config), machine)
     }
 
     /// Returns true if recorded commands stay on this machine. `--remote-only` overrides `build.local` for them.
@@ -209,9 +167,9 @@ impl BuildSettings {
     pub(crate) fn sandbox(&self) -> SandboxOptions {
         SandboxOptions {
             files_bytes: self.files_bytes.value,
-            engine: self.engine.value,
+            engine: self.machine.engine.value,
             is_temporary: home::is_temporary(),
-            huge_pages: self.huge_pages.value && huge_pages::are_available(),
+            huge_pages: self.machine.huge_pages.value && huge_pages::are_available(),
             ..SandboxOptions::default()
         }
     }

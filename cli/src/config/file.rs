@@ -4,12 +4,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::project::{self, Project};
-use super::remembered::Values;
+use super::setting::Values;
+use super::syntax;
 use super::table::MachineKeys;
 use super::variables::{self, ENGINE_VARIABLE, PRIORITY};
-use super::{home, syntax};
 use crate::args::{ENGINES, GuestPriority};
 use crate::error::CliError;
+use crate::home;
 
 /// Content of the configuration file, and of the file of a project.
 #[derive(Clone, Default, Debug)]
@@ -80,7 +81,7 @@ mod tests {
     use mesh_tests::Fuzz;
 
     use super::*;
-    use crate::config::{Origin, Setting};
+    use crate::config::setting::{Origin, Setting};
 
     #[test]
     fn damaged_files() {

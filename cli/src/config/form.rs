@@ -23,7 +23,7 @@ use crate::args::{
     RELAYED_MEMBERS, RelayRate, SLOTS, multiaddress, parse_disk_cap, parse_idle_exit,
     parse_rate_cap, parse_size, parse_span,
 };
-use crate::ui::logging;
+use crate::logging;
 
 /// Maximum number of watched tools.
 const TOOLS_MAX: usize = 256;

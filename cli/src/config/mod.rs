@@ -13,8 +13,8 @@
 pub(crate) mod advice;
 mod effective;
 mod file;
+mod flags;
 mod form;
-pub(crate) mod home;
 #[cfg(test)]
 mod page;
 mod project;
@@ -33,9 +33,10 @@ use std::sync::LazyLock;
 
 use mesh_protocol::disclosure::Audience;
 
-pub(crate) use effective::{BuildFlags, log_filter, name, store, warn_of_tiny_sizes};
+pub(crate) use effective::{log_filter, name, store, warn_of_tiny_sizes};
 pub(crate) use file::Config;
-pub(crate) use setting::{Origin, Row, Setting};
+pub(crate) use flags::BuildFlags;
+pub(crate) use setting::{Origin, Row};
 pub(crate) use sources::{beside as sources_beside, common_root};
 pub(crate) use table::{BuildSettings, JoinSettings, SendSettings};
 pub(crate) use variables::{CALL_VARIABLES, ENGINE_VARIABLE, is_remote_only, must_rerun};

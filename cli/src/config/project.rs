@@ -3,16 +3,18 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use mesh_protocol::disclosure::{Audience, Restriction, TeamRule};
+use mesh_protocol::disclosure::{Names, Restriction};
 use mesh_store::privacy::PROJECT_FILE;
 use serde::Deserialize;
 
+use super::flags::BuildFlags;
 use super::section::Keys;
-use super::setting::{Origin, Row};
+use super::setting::{Key, Origin, Row, list};
 use super::syntax;
-use super::table::MachineKeys;
+use super::table::{
+    ALL_VARIABLES, BuildSettings, MachineKeys, MachineSettings, ProjectSettings, SendSettings,
+};
 use super::table::{BuildKeys, SendKeys, TeamKeys, TeamSettings, WorkerKeys, WorkerSettings};
-use super::{BuildFlags, BuildSettings, Config};
 use crate::error::CliError;
 use crate::exit;
 
@@ -74,6 +76,21 @@ impl Project {
         Ok(Self { obeyed: project.restriction(), ..project })
     }
 
+    fn restriction(&self) -> Restriction {
+        let is_local = self.send.local.as_ref().is_some_and(|it| it.value);
+        let mut own =
+            if is_local { Restriction::local(&self.root) } else { Restriction::default() };
+        own.readers.allowed = list(&self.workers.allow);
+        own.readers.denied = list(&self.workers.deny).unwrap_or_default();
+        let exact = list(&self.send.env).filter(|all| all.iter().all(|it| it != ALL_VARIABLES));
+        own.variables = exact.map(|mut names| {
+            let further = [&self.send.allow, &self.team.env].into_iter().filter_map(list).flatten();
+            names.extend(further.map(|it| variable_in(&it).to_owned()));
+            Names(names)
+        });
+        own
+    }
+
     pub(super) fn settings(&self) -> ProjectSettings {
         ProjectSettings {
             team: TeamSettings::resolve(&self.team),
@@ -87,11 +104,10 @@ impl Project {
 impl BuildKeys {
     /// Refuses the keys that describe a machine or a user.
     fn check_project(&self, file: &Path) -> Result<(), CliError> {
-        let config = Config {
-            keys: MachineKeys { build: self.clone(), ..MachineKeys::default() },
-            ..Config::default()
-        };
-        let mut rows = BuildSettings::of(&config, BuildFlags::default()).rows().into_iter();
+        let machine = MachineSettings::resolve(&MachineKeys::default(), None, None);
+        let send = SendSettings::resolve(&SendKeys::default(), Project::default().settings());
+        let mut rows =
+            BuildSettings::resolve(self, BuildFlags::default(), send, machine).rows().into_iter();
         let Some((key, line)) = rows.find_map(|Row { key, origin, .. }| match origin {
             Origin::File(line)
                 if !OF_PROJECTS.iter().any(|it| key.strip_prefix("build.") == Some(it)) =>
@@ -117,49 +133,32 @@ impl BuildKeys {
     }
 }
 
-/// Settings that only a project can have.
-#[derive(Clone, Debug)]
-pub(crate) struct ProjectSettings {
-    team: TeamSettings,
-    workers: WorkerSettings,
-    pub(super) obeyed: Restriction,
-    pub(super) root: PathBuf,
+impl SendKeys {
+    /// Resolves paths against the directory of the file that contains them.
+    pub(super) fn resolve_paths(&mut self, file: &Path) {
+        for path in self.public.iter_mut().flat_map(|it| &mut it.value) {
+            *path = file.with_file_name("").join(&*path);
+        }
+    }
+
+    /// Adds the keys of a project to those of the user.
+    pub(super) fn add_project(&mut self, project: Self) {
+        // A project cannot send what the user keeps here.
+        let local = project.local.filter(|it| it.value);
+        self.local = local.or(self.local.take());
+        self.env = project.env.or(self.env.take());
+        extend(&mut self.allow, project.allow);
+        extend(&mut self.public, project.public);
+    }
 }
 
-impl ProjectSettings {
-    /// Returns the rule for shared results, if the project has opted in.
-    pub(super) fn team_rule(&self, is_local: bool) -> Option<TeamRule> {
-        let project = self.team.project.chosen()?;
-        let mut rule =
-            TeamRule { project, root: self.root.clone(), is_local, ..TeamRule::default() };
-        for entry in &self.team.env.value {
-            match entry.split_once('=') {
-                Some((name, value)) => drop(rule.set.insert(name.into(), value.into())),
-                None => rule.passed.0.push(entry.clone()),
-            }
-        }
-        Some(rule)
+fn extend<T>(own: &mut Key<Vec<T>>, project: Key<Vec<T>>) {
+    if let Some(mut project) = project {
+        project.value.extend(own.take().into_iter().flat_map(|it| it.value));
+        *own = Some(project);
     }
+}
 
-    pub(super) fn audience(&self) -> Audience {
-        let has_volunteers = self.workers.volunteers.value;
-        // Messages to the node have only paths in UTF-8.
-        let root = self.root.to_string_lossy().into_owned();
-        Audience {
-            allowed: self.workers.allow.chosen(),
-            denied: self.workers.deny.value.clone(),
-            has_volunteers,
-            confirms_all: self.workers.confirm.value,
-            project: if has_volunteers { root.into() } else { PathBuf::new() },
-            directories: None,
-            builders: self.workers.results_from.chosen(),
-        }
-    }
-
-    /// Returns only rows of what the project has opted in to, because the file of a user cannot have these keys.
-    pub(crate) fn rows(&self) -> Vec<Row> {
-        let mut rows = self.team.project.chosen().map_or_else(Vec::new, |_| self.team.rows());
-        rows.extend(self.workers.rows().into_iter().filter(|row| row.origin != Origin::Default));
-        rows
-    }
+fn variable_in(assignment: &str) -> &str {
+    assignment.split_once('=').map_or(assignment, |it| it.0)
 }

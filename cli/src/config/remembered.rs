@@ -3,21 +3,19 @@
 //! That file has the keys of the configuration file, and overrides each of them until the user changes it there. mesh never
 //! writes the configuration file itself: it belongs to the user.
 
-use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use mesh_node::net::identity::{Replace, write_private};
-use serde_json::Value;
 
 use super::file::Config;
 use super::section::Keys;
-use super::setting::{Origin, Row};
+use super::setting::{Origin, Row, Values};
+use super::syntax;
 use super::table::{JoinSettings, MachineKeys};
-use super::{home, syntax};
 use crate::args::{IdleExit, JoinArgs};
 use crate::error::CliError;
-use crate::exit;
+use crate::{exit, home};
 
 /// Beginning of a stored line that counts like one without it. No such line is written.
 const LATER: &str = "#+ ";
@@ -27,9 +25,6 @@ const OVERRIDDEN: &str = "#- ";
 
 /// Value of `--forget` that stands for all options.
 const ALL: &str = "all";
-
-/// Values by their keys.
-pub(super) type Values = BTreeMap<&'static str, Value>;
 
 impl JoinArgs {
     /// Returns `--idle-exit` if it has a time. That is not remembered, because it would end a later service.
@@ -148,12 +143,5 @@ impl Config {
             return Ok(());
         }
         write_private(&path, text.as_bytes(), Replace::Always).map_err(CliError::io(&path))
-    }
-
-    /// Returns true if the owner lends this machine, which changes other defaults.
-    pub(super) fn is_lent(&self, args: &JoinArgs) -> bool {
-        args.owner
-            .volunteer
-            .unwrap_or_else(|| self.keys.join.lent.as_ref().is_some_and(|it| it.value))
     }
 }

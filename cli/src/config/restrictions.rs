@@ -7,37 +7,11 @@ use mesh_store::privacy;
 
 use super::file::Config;
 use super::project::Project;
-use super::setting::{Key, Setting};
-use super::table::ALL_VARIABLES;
+use super::setting::{Key, Setting, list};
 
 /// Returns the restriction in the file of a project, or `None` if the file is invalid.
 pub(crate) fn read(file: &Path) -> Option<Restriction> {
     Project::read(file).ok().map(|project| project.obeyed)
-}
-
-fn list(key: &Key<Vec<String>>) -> Option<Vec<String>> {
-    key.as_ref().map(|it| it.value.clone())
-}
-
-fn name_in(assignment: &str) -> &str {
-    assignment.split_once('=').map_or(assignment, |it| it.0)
-}
-
-impl Project {
-    pub(super) fn restriction(&self) -> Restriction {
-        let is_local = self.send.local.as_ref().is_some_and(|it| it.value);
-        let mut own =
-            if is_local { Restriction::local(&self.root) } else { Restriction::default() };
-        own.readers.allowed = list(&self.workers.allow);
-        own.readers.denied = list(&self.workers.deny).unwrap_or_default();
-        let exact = list(&self.send.env).filter(|all| all.iter().all(|it| it != ALL_VARIABLES));
-        own.variables = exact.map(|mut names| {
-            let further = [&self.send.allow, &self.team.env].into_iter().filter_map(list).flatten();
-            names.extend(further.map(|it| name_in(&it).to_owned()));
-            Names(names)
-        });
-        own
-    }
 }
 
 impl Config {

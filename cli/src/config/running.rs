@@ -19,10 +19,10 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::UnixListener;
 
 use super::variables::{ENGINE_VARIABLE, PRIORITY, is_set};
-use super::{Config, JoinSettings, Row, home, store};
+use super::{Config, JoinSettings, Row, store};
 use crate::args::JoinArgs;
 use crate::error::CliError;
-use crate::exit;
+use crate::{exit, home};
 
 /// The settings that [`Node::set_limits`] applies.
 const LIMITS: [&str; 13] = [

@@ -4,40 +4,14 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use mesh_protocol::disclosure::{Audience, Names, Rule};
+use mesh_protocol::disclosure::{Audience, Names, Rule, TeamRule};
 
 use super::file::Config;
-use super::setting::Key;
-use super::table::{ALL_VARIABLES, SendKeys, SendSettings};
+use super::setting::{Origin, Row};
+use super::table::{ALL_VARIABLES, ProjectSettings, SendSettings};
 use crate::args::VariableArgs;
 use crate::error::CliError;
 use crate::exit;
-
-impl SendKeys {
-    /// Resolves paths against the directory of the file that contains them.
-    pub(super) fn resolve_paths(&mut self, file: &Path) {
-        for path in self.public.iter_mut().flat_map(|it| &mut it.value) {
-            *path = file.with_file_name("").join(&*path);
-        }
-    }
-
-    /// Adds the keys of a project to those of the user.
-    pub(super) fn add_project(&mut self, project: Self) {
-        // A project cannot send what the user keeps here.
-        let local = project.local.filter(|it| it.value);
-        self.local = local.or(self.local.take());
-        self.env = project.env.or(self.env.take());
-        extend(&mut self.allow, project.allow);
-        extend(&mut self.public, project.public);
-    }
-}
-
-fn extend<T>(own: &mut Key<Vec<T>>, project: Key<Vec<T>>) {
-    if let Some(mut project) = project {
-        project.value.extend(own.take().into_iter().flat_map(|it| it.value));
-        *own = Some(project);
-    }
-}
 
 /// Returns the values of variables, and the entries of their lists, that are paths which exist.
 fn paths_in_variables() -> BTreeSet<OsString> {
@@ -122,5 +96,43 @@ impl SendSettings {
         }
         mesh_store::privacy::set_rule(rule.clone());
         Ok(rule)
+    }
+}
+
+impl ProjectSettings {
+    /// Returns the rule for shared results, if the project has opted in.
+    fn team_rule(&self, is_local: bool) -> Option<TeamRule> {
+        let project = self.team.project.chosen()?;
+        let mut rule =
+            TeamRule { project, root: self.root.clone(), is_local, ..TeamRule::default() };
+        for entry in &self.team.env.value {
+            match entry.split_once('=') {
+                Some((name, value)) => drop(rule.set.insert(name.into(), value.into())),
+                None => rule.passed.0.push(entry.clone()),
+            }
+        }
+        Some(rule)
+    }
+
+    fn audience(&self) -> Audience {
+        let has_volunteers = self.workers.volunteers.value;
+        // Messages to the node have only paths in UTF-8.
+        let root = self.root.to_string_lossy().into_owned();
+        Audience {
+            allowed: self.workers.allow.chosen(),
+            denied: self.workers.deny.value.clone(),
+            has_volunteers,
+            confirms_all: self.workers.confirm.value,
+            project: if has_volunteers { root.into() } else { PathBuf::new() },
+            directories: None,
+            builders: self.workers.results_from.chosen(),
+        }
+    }
+
+    /// Returns only rows of what the project has opted in to, because the file of a user cannot have these keys.
+    pub(crate) fn rows(&self) -> Vec<Row> {
+        let mut rows = self.team.project.chosen().map_or_else(Vec::new, |_| self.team.rows());
+        rows.extend(self.workers.rows().into_iter().filter(|row| row.origin != Origin::Default));
+        rows
     }
 }

@@ -1,5 +1,6 @@
 //! A value with its origin.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde_json::Value;
@@ -105,3 +106,11 @@ pub(crate) struct Row {
     pub(crate) origin: Origin,
     pub(super) is_size: bool,
 }
+
+/// Returns the entries of a list, if it is set.
+pub(super) fn list(key: &Key<Vec<String>>) -> Option<Vec<String>> {
+    key.as_ref().map(|it| it.value.clone())
+}
+
+/// Values by their keys.
+pub(super) type Values = BTreeMap<&'static str, Value>;

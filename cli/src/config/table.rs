@@ -1,8 +1,11 @@
 //! The table of all settings. [`mod@super::section`] explains an entry.
 
+use std::path::PathBuf;
+
 use mesh_frontend::PathMapping;
 use mesh_node::net::swarm::RelayLimits;
 use mesh_node::node::{NodeOptions, cores};
+use mesh_protocol::disclosure::Restriction;
 use mesh_protocol::limits;
 use mesh_protocol::sched::placement::PlacementName;
 use mesh_protocol::sched::speculation::SpeculationName;
@@ -10,14 +13,13 @@ use mesh_protocol::time::Span;
 use mesh_protocol::typed::hours::Hours;
 use mesh_sandbox::{EngineChoice, SandboxOptions};
 
-use super::effective::BuildFlags;
+use super::flags::BuildFlags;
 use super::form::{self, Checked, Form};
-use super::project::ProjectSettings;
 use super::section::{Keys, section};
 use super::setting::{Key, Origin, Row, Setting, flag, list_flag, negated_flag};
 use super::variables::{self, NO_BIND, PREFER, REMOTE_ONLY};
 use crate::args::{Cap, GuestPriority, IdleExit, JoinArgs, Metrics, RelayRate};
-use crate::ui::logging;
+use crate::logging;
 
 /// Default addresses to listen on.
 pub(super) const LISTEN: [&str; 2] = ["/ip4/0.0.0.0/tcp/6374", "/ip6/::/tcp/6374"];
@@ -250,7 +252,7 @@ section! {
 section! {
     /// Settings of builds.
     "build.": BuildKeys => BuildSettings(flags: BuildFlags);
-    with { send: SendSettings, engine: Setting<EngineChoice>, huge_pages: Setting<bool> }
+    with { send: SendSettings, machine: MachineSettings }
     "slots" => slots: Slots {
         given: flag(flags.slots).or_else(|| variables::implied(REMOTE_ONLY, 0)),
         default: cores(),
@@ -406,4 +408,13 @@ section! {
         default: false,
         page: ["`true` to compute each result of a volunteer again on a trusted member", "`false`"],
     }
+}
+
+/// Settings that only a project can have.
+#[derive(Clone, Debug)]
+pub(crate) struct ProjectSettings {
+    pub(super) team: TeamSettings,
+    pub(super) workers: WorkerSettings,
+    pub(super) obeyed: Restriction,
+    pub(super) root: PathBuf,
 }

@@ -5,7 +5,7 @@
 //!            ┌─▶ thunks, calls ─────────────────────────┐
 //!   events ──┤          ┌─▶ elapsed: parts of the time ─┼─▶ Summary
 //!            └─▶ runs ──┼─▶ saving: the time alone ─────┤
-//!                       ├─▶ idle: causes of idle slots ─┘
+//!                       ├─▶ slots: the use of slots ────┘
 //!                       └─▶ entries of trace and timeline
 //! ```
 
@@ -16,6 +16,7 @@ pub(crate) mod runs;
 pub(crate) mod saving;
 #[cfg(test)]
 pub(crate) mod script;
+mod slots;
 pub(crate) mod summary;
 #[cfg(test)]
 mod tests;
@@ -33,9 +34,9 @@ use mesh_protocol::time::Span;
 
 use self::calls::Calls;
 use self::elapsed::{Elapsed, Part};
-use self::idle::Occupancy;
 use self::runs::{Run, RunEnd, Runs, Subject};
 use self::saving::{Costs, Speeds};
+use self::slots::Occupancy;
 use self::summary::Retry;
 pub(crate) use self::summary::{Summary, Unit};
 use self::thunks::Thunks;

@@ -17,7 +17,7 @@ use mesh_protocol::thunk::{OutputObject, Thunk, Usage};
 use mesh_protocol::time::Span;
 
 use super::{before, tool_of};
-use crate::ui::{command_line, describe};
+use crate::text::{command_line, describe};
 
 /// Description of a thunk, as far as its plan has one.
 #[derive(Clone, Debug, Default)]

@@ -285,17 +285,6 @@ fn span(seconds: f64) -> Span {
     Span::from_us((seconds * 1e6).round() as u64)
 }
 
-/// Formats a saving as `12m31s` or `-4s`. It has no space, so that the elapsed time stays the only number before ` s` in
-/// a closing line.
-pub(crate) fn saving_text(saved_ms: i64) -> String {
-    let sign = if saved_ms <= -1000 { "-" } else { "" };
-    match saved_ms.unsigned_abs() / 1000 {
-        seconds @ ..60 => format!("{sign}{seconds}s"),
-        seconds @ ..3600 => format!("{sign}{}m{:02}s", seconds / 60, seconds % 60),
-        seconds => format!("{sign}{}h{:02}m", seconds / 3600, seconds / 60 % 60),
-    }
-}
-
 #[cfg(test)]
 #[path = "saving_tests.rs"]
 mod tests;

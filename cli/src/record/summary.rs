@@ -14,10 +14,9 @@ use mesh_supervisor::SANDBOX_FAILED;
 use serde::{Deserialize, Serialize};
 
 use super::elapsed::Parts;
-use super::idle::SlotTimes;
-use super::saving::{Alone, saving_text};
-use crate::commands::counted;
-use crate::ui::{command_line, escaped, is_source};
+use super::saving::Alone;
+use super::slots::SlotTimes;
+use crate::text::{command_line, counted, escaped, is_source, saving_text};
 
 /// Maximum number of tools that are counted.
 const TOOLS_KEPT: usize = 100;

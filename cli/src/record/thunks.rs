@@ -17,7 +17,7 @@ use mesh_protocol::sched::force::ThunkEvent;
 use super::Entry;
 use super::runs::Label;
 use super::summary::{Summary, add_reason};
-use crate::ui::printable;
+use crate::text::printable;
 
 /// Maximum number of names of a step: as it was planned, with values as inputs, and relocated.
 const VARIANTS_MAX: usize = 3;

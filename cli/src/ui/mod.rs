@@ -4,19 +4,13 @@
 //! the end; elsewhere it prints a line of progress every few seconds.
 //! `progress_text` formats the record of the session with pure functions, and `screen` writes to the terminal.
 
-mod description;
-pub(crate) mod inert;
 mod job_line;
-pub(crate) mod logging;
 mod node_console;
-pub(crate) mod node_log;
 mod presenter;
 mod progress_text;
 mod screen;
 mod served_work;
-pub(crate) mod stderr;
 mod ticker;
-pub(crate) mod timestamp;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -26,7 +20,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-pub(crate) use description::{command_line, describe, is_source, printable, with_file_names};
 pub(crate) use job_line::JobLine;
 use mesh_events::{Event, Events};
 use mesh_protocol::peer::PeerId;
@@ -36,6 +29,7 @@ use screen::Screen;
 use ticker::Ticker;
 
 use crate::record::Summary;
+use crate::text::{escaped, inert};
 use crate::views::{Account, closing};
 
 /// Interval between lines of progress where there is no live block.
@@ -171,7 +165,7 @@ impl BuildConsole {
     /// Writes `mesh: …` on a line of its own.
     pub(crate) fn note(&self, text: impl Display) {
         if self.0.mode.verbosity == Verbosity::Normal {
-            self.0.screen.lock().print_line(&inert::inert(format_args!("mesh: {text}\n")));
+            self.0.screen.lock().print_line(&inert(format_args!("mesh: {text}\n")));
         }
     }
 
@@ -266,7 +260,7 @@ impl ConsoleShared {
         });
         if self.mode.verbosity == Verbosity::Normal {
             news.iter().for_each(|line| {
-                self.screen.lock().print_line(&inert::inert(format_args!("mesh: {line}\n")))
+                self.screen.lock().print_line(&inert(format_args!("mesh: {line}\n")))
             });
         }
     }
@@ -310,13 +304,6 @@ pub(crate) fn news_of(event: &Event) -> Option<String> {
         Event::NotLearned(reason) => format!("it can only run here: {}", escaped(reason)),
         _ => return None,
     })
-}
-
-/// Writes control characters as escapes, so that a text from a list cannot control the terminal.
-pub(crate) fn escaped(text: &str) -> String {
-    let visible =
-        |c: char| if c.is_control() { c.escape_debug().collect() } else { String::from(c) };
-    text.chars().map(visible).collect()
 }
 
 /// Cuts the block to the height of the terminal, less one line for the cursor, because lines that have

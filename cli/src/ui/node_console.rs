@@ -13,7 +13,8 @@ use parking_lot::Mutex;
 use super::screen::Screen;
 use super::served_work::{ServedWork, render};
 use super::ticker::Ticker;
-use super::{TerminalMode, Verbosity, fitting, node_log, size};
+use super::{TerminalMode, Verbosity, fitting, size};
+use crate::logging::node_log;
 
 /// The owner of standard error while a node runs; clones share it.
 #[derive(Clone)]

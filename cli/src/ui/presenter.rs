@@ -10,6 +10,7 @@ use mesh_supervisor::FinishedStep;
 
 use super::BuildConsole;
 use crate::history;
+use crate::text::inert;
 use crate::views::Ending;
 
 impl mesh_supervisor::Presenter for BuildConsole {
@@ -30,7 +31,7 @@ impl mesh_supervisor::Presenter for BuildConsole {
     }
 
     fn warn(&self, text: &dyn Display) {
-        Self::print(self, crate::ui::inert::inert(format_args!("mesh: {text}\n")).as_bytes());
+        Self::print(self, inert(format_args!("mesh: {text}\n")).as_bytes());
     }
 
     fn with_block_hidden(&self, work: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {

@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 
 use mesh_protocol::peer::PeerId;
 
-use super::{printable, with_file_names};
-use crate::commands::short;
 use crate::record::Record;
 use crate::record::runs::Run;
+use crate::text::{printable, with_file_names};
 
 /// Maximum number of running steps in the block.
 pub(super) const STEPS_SHOWN: usize = 8;
@@ -43,7 +42,7 @@ pub(super) fn render(
     for Run { time, description, peer, .. } in state.runs.running().into_iter().take(STEPS_SHOWN) {
         let age = format!("{:>6.1}s", now.saturating_duration_since(time.start).as_secs_f64());
         let name =
-            peer.map(|peer| names.get(&peer).map_or_else(|| short(peer), |name| printable(name)));
+            peer.map(|peer| names.get(&peer).map_or_else(|| peer.short(), |name| printable(name)));
         let place = name.map_or_default(|name| format!(" {name}:"));
         let room = width.saturating_sub(1 + columns(&age) + columns(&place) + 1);
         let rest = format!("{place} {}", with_file_names(description, room));

@@ -14,10 +14,9 @@ use std::io::{self, IsTerminal};
 
 use mesh_events::LocalCause;
 
-use crate::commands::counted;
-use crate::commands::members::{self, Names};
+use crate::node::members;
 use crate::record::summary::{Counts, LocalCall, Summary, Unit};
-use crate::ui::{escaped, with_file_names};
+use crate::text::{Names, counted, duration, escaped, name_in, with_file_names};
 
 /// Maximum number of reasons why steps were not cacheable: on a terminal, and in the log of a build.
 const REASONS_SHOWN: usize = 3;
@@ -169,7 +168,7 @@ impl<'a> Closing<'a> {
     /// Names the worker that has lost most time in a session that was slower than this machine alone.
     fn delay(&self) -> Option<String> {
         let (member, time) = self.summary.delays().into_iter().max_by_key(|(_, time)| *time)?;
-        let name = members::name_in(&self.names, &member);
+        let name = name_in(&self.names, &member);
         (self.summary.saved_ms() < 0 && time.ms() >= NOTABLE_MS)
             .then(|| format!("steps on {name} took longer than they would here, or ran in vain"))
     }
@@ -206,15 +205,6 @@ impl<'a> Closing<'a> {
             .filter(|it| *it > 0 && self.has_succeeded)?;
         let advice = self.summary.path_advice().map_or_default(|it| format!("; {it}"));
         Some(format!("{} cacheable only at this path{advice}", counted(all, "step")))
-    }
-}
-
-/// Formats a time roughly: `19 s`, `12 min`.
-pub(crate) fn duration(ms: u64) -> String {
-    match ms / 1000 {
-        seconds @ ..120 => format!("{seconds} s"),
-        seconds @ ..7200 => format!("{} min", seconds / 60),
-        seconds => format!("{} h", seconds / 3600),
     }
 }
 

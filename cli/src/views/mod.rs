@@ -5,6 +5,7 @@ pub(crate) mod closing;
 mod lease_times;
 mod live;
 pub(crate) mod report;
+mod rows;
 mod sent;
 pub(crate) mod statistics;
 pub(crate) mod team_use;
@@ -29,11 +30,10 @@ use self::sent::{Sent, SentLedger};
 use self::timeline::{TimelineWriter, Totals};
 use self::trace::Trace;
 use crate::args::WorkArgs;
-use crate::config::home;
 use crate::error::CliError;
-use crate::exit;
 use crate::record::{Entry, Record, Setting, Summary, Unit};
-use crate::ui::command_line;
+use crate::text::command_line;
+use crate::{exit, home};
 
 /// Minimum interval between two readings of the idle time, which the kernel counts in steps of 10 ms.
 const IDLE_READ_EVERY: Duration = Duration::from_millis(20);

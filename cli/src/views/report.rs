@@ -9,12 +9,12 @@ use mesh_protocol::peer::PeerId;
 use serde::Serialize;
 
 use super::sent::Sent;
-use crate::commands::{node_status, output_file};
 use crate::error::CliError;
-use crate::exit;
+use crate::node::node_status;
 use crate::record::elapsed::Parts;
 use crate::record::idle::IdleCause;
 use crate::record::summary::{Counts, LocalCall, Retry, Summary, Unit, WatchedCall};
+use crate::{exit, output};
 
 /// Report of one session. docs/reference/report.md describes the keys.
 #[derive(Clone, Debug, Serialize)]
@@ -246,7 +246,7 @@ impl Report {
 pub(super) fn write_json(path: &Path, value: &impl Serialize) -> Result<(), CliError> {
     let json =
         serde_json::to_string(value).map_err(|error| CliError::new(exit::INTERNAL, error))?;
-    output_file::write(path, |file| writeln!(file, "{json}"))
+    output::file::write(path, |file| writeln!(file, "{json}"))
 }
 
 fn milliseconds(time: Duration) -> u64 {

@@ -12,7 +12,7 @@ use mesh_protocol::tree::TreeEntry;
 use mesh_store::Store;
 use serde::Serialize;
 
-use crate::commands::members;
+use crate::node::members;
 
 /// Collects the inputs and variables of the work that each member received.
 #[derive(Clone, Debug, Default)]

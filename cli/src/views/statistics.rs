@@ -14,13 +14,12 @@ use rustix::io::Errno;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::commands::size;
-use crate::config::home;
 use crate::error::CliError;
+use crate::home;
 use crate::record::elapsed::Parts;
-use crate::record::saving::{Speeds, saving_text};
+use crate::record::saving::Speeds;
 use crate::record::summary::{Counts, Summary, ToolCounts, Unit, add_reason};
-use crate::ui::escaped;
+use crate::text::{escaped, saving_text, size};
 
 /// Names of further files in the home.
 const LOCK: &str = "statistics.lock";

@@ -8,7 +8,7 @@ use mesh_protocol::wire::summaries::day_of;
 use serde_json::{Value, json};
 
 use super::statistics::{percent, row};
-use crate::commands::counted;
+use crate::text::counted;
 
 pub(crate) struct TeamUse(CacheUse);
 

@@ -21,6 +21,7 @@ use serde_json::{Value, json};
 
 use super::lease_times::{self, Clocks, Lease, LeaseTimings};
 use super::report;
+use super::rows::{position, row};
 use super::timeline::Totals;
 use crate::error::CliError;
 use crate::record::Entry;
@@ -343,25 +344,6 @@ impl Trace {
         json["otherData"]["totals"] = json!(totals);
         report::write_json(path, &json)
     }
-}
-
-/// Returns the position of a machine in a list, to which it is added if it is new.
-pub(crate) fn position<T: PartialEq>(all: &mut Vec<T>, machine: T) -> usize {
-    all.iter().position(|known| *known == machine).unwrap_or_else(|| {
-        all.push(machine);
-        all.len() - 1
-    })
-}
-
-/// Returns the number, from 1, of the first row that is free at `begin`. `rows` has the time until which each
-/// is used.
-pub(crate) fn row(rows: &mut Vec<u64>, begin: u64, end: u64) -> usize {
-    let row = rows.iter().position(|until| *until <= begin).unwrap_or_else(|| {
-        rows.push(end);
-        rows.len() - 1
-    });
-    rows[row] = end;
-    row + 1
 }
 
 /// Adds a span that may overlap others of its kind. All of a kind have the same name, because viewers would

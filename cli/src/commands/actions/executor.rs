@@ -13,11 +13,11 @@ use tokio::net::{TcpListener, UnixListener};
 
 use super::{Server, bazel, sum_up};
 use crate::args::ExecutorArgs;
-use crate::commands::print_line;
 use crate::commands::runtime::Termination;
-use crate::config::home;
 use crate::error::CliError;
-use crate::exit;
+use crate::output::print_line;
+use crate::text::line_of;
+use crate::{exit, home};
 
 /// Directory in the home with the socket and the token of each workspace.
 const DIRECTORY: &str = "executors";
@@ -113,7 +113,7 @@ fn token_in(file: &mut File) -> io::Result<String> {
 
 fn for_bazel(socket: &Path, slots: (usize, usize)) -> String {
     let options = bazel::options(socket, slots).into_iter();
-    let lines = options.map(|it| format!("\nbuild {}", crate::commands::xargs::line_of(&[it])));
+    let lines = options.map(|it| format!("\nbuild {}", line_of(&[it])));
     lines.fold(
         "# For Bazel, in a file that .bazelrc imports and version control ignores:".to_owned(),
         |all, it| all + &it,

@@ -21,7 +21,7 @@ use crate::config::{BuildSettings, Config};
 use crate::error::CliError;
 use crate::exit;
 use crate::record::summary::Unit;
-use crate::ui::escaped;
+use crate::text::escaped;
 use crate::views::{Account, closing};
 
 /// Files at the root of a workspace of Bazel, Pants or Buck2.

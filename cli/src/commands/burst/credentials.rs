@@ -9,8 +9,7 @@ use super::output::printable;
 use crate::args::{BurstArgs, Target};
 use crate::commands::function::TOKEN_VARIABLE;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::{exit, stderr};
 
 /// Command that knows profiles, SSO and roles.
 const EXPORT: [&str; 5] = ["aws", "configure", "export-credentials", "--format", "process"];

@@ -4,8 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
+use super::order::Order;
 use super::output::{END_BYTES, Output};
-use super::target::Order;
 use crate::args::BurstArgs;
 use crate::commands::function::{Event, HEARTBEAT_HEADER};
 

@@ -7,10 +7,11 @@ use mesh_protocol::thunk::Isolation;
 use serde_json::{Value, json};
 
 use super::inquiry::{Obstacle, Obstacles, Question, run_briefly};
+use super::order::{MEMORY_PER_SLOT, Order, join_arguments, mebibytes, words};
 use super::output::{to_accept, with_error};
-use super::target::{MEMORY_PER_SLOT, Order, TICKET_VARIABLE, join_arguments, mebibytes, words};
 use crate::args::BurstArgs;
 use crate::commands::image::ARCHITECTURE;
+use crate::environment::TICKET_VARIABLE;
 
 /// Annotation of a pod with its index in the Job.
 const INDEX: &str = "batch.kubernetes.io/job-completion-index";

@@ -17,14 +17,16 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use super::credentials::Credentials;
 use super::inquiry::{Inquiry, Obstacle, Question, run_briefly};
 use super::invocation::Response;
+use super::order::Order;
 use super::output::{END_BYTES, Output, printable, to_accept, with_error};
-use super::target::{Order, StartCommand, TICKET_VARIABLE, accepted_isolation};
+use super::target::{StartCommand, accepted_isolation};
 use super::{kubernetes, slurm};
 use crate::args::{BurstArgs, Target};
-use crate::commands::{invite, try_node};
+use crate::commands::invite;
+use crate::environment::TICKET_VARIABLE;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::node::try_node;
+use crate::{exit, stderr};
 
 /// Time for a worker or a command to end, after it was asked to or has no reason to stay.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -5,6 +5,7 @@ mod inquiry;
 mod invocation;
 mod kubernetes;
 mod launch;
+mod order;
 mod output;
 mod slurm;
 mod target;
@@ -23,16 +24,17 @@ use serde_json::json;
 
 use self::credentials::Credentials;
 use self::launch::{Launch, News};
-use self::target::Order;
+use self::order::Order;
+use super::invite;
 use super::runtime::{self, Termination};
-use super::{
-    counted, invite, members, no_node_error, node_status, print_data, print_line, request_node,
-};
 use crate::args::{Budget, BurstArgs, Target};
 use crate::error::CliError;
-use crate::exit;
+use crate::node::{members, no_node_error, node_status, request_node};
+use crate::output::{print_data, print_line};
+use crate::text::counted;
 use crate::ui::JobLine;
-use crate::ui::{Verbosity, stderr};
+use crate::ui::Verbosity;
+use crate::{exit, stderr};
 
 const HOUR: Span = Span::from_s(60 * 60);
 

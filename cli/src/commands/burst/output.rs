@@ -5,9 +5,9 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::process::ExitStatus;
 
-use crate::commands::one_line;
-
 use mesh_protocol::thunk::Isolation;
+
+use crate::text::one_line;
 
 /// Number of bytes at each end of an output in which a receipt or an error is searched.
 pub(super) const END_BYTES: u64 = 16 << 10;

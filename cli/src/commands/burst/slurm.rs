@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use super::inquiry::{Obstacle, Question, run_briefly};
-use super::target::{MEMORY_PER_SLOT, Order, TICKET_VARIABLE, join_arguments, mebibytes, words};
+use super::order::{MEMORY_PER_SLOT, Order, join_arguments, mebibytes, words};
 use crate::args::BurstArgs;
-use crate::commands::xargs::line_of;
+use crate::environment::TICKET_VARIABLE;
+use crate::text::line_of;
 
 /// Options and variables of sbatch that request memory. Two different ones are an error.
 const MEMORY_OPTIONS: [&str; 3] = ["--mem", "--mem-per-cpu", "--mem-per-gpu"];

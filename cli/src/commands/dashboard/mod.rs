@@ -21,15 +21,16 @@ use tokio::net::TcpListener;
 use self::access::Token;
 use self::latest::Latest;
 use super::explain::causes;
+use super::pool_feed;
 use super::runtime::{self, Termination};
-use super::{members, pool_feed, print_line};
 use crate::args::DashboardArgs;
-use crate::config::home;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::node::members;
+use crate::output::print_line;
+use crate::text::name_in;
 use crate::views::team_use::TeamUse;
 use crate::views::timeline::{self, Timeline};
+use crate::{exit, home, stderr};
 
 /// A browser opens several connections for each tab, and sends the cookies of all programs on this host.
 const LIMITS: Limits =
@@ -135,7 +136,7 @@ fn builds(home: &Path, path: &str) -> Option<String> {
         ["builds"] => json!(Vec::from_iter(timeline::recent(home))).to_string(),
         ["builds", id] => {
             let names = members::saved_names();
-            timeline(id)?.to_json(|member| members::name_in(&names, member))
+            timeline(id)?.to_json(|member| name_in(&names, member))
         }
         ["builds", id, "causes"] => causes::of_build(&timeline(id)?).to_json().to_string(),
         ["builds", id, "causes", step] => {

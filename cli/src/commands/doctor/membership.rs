@@ -3,7 +3,8 @@
 use mesh_node::control::{Details, Presence};
 use mesh_node::doctor::{Check, Status};
 
-use super::super::{counted, members, node_status, status, time_until};
+use crate::node::{members, node_status};
+use crate::text::{counted, time_until};
 
 /// Number of members whose reasons a check shows.
 const REASONS_SHOWN: usize = 3;
@@ -29,7 +30,7 @@ fn check(name: &str, status: Status, detail: String, hint: &'static str) -> Chec
 }
 
 fn membership(details: &Details) -> Check {
-    let revoked = status::saved_membership().as_ref().and_then(status::revocation_warning);
+    let revoked = members::saved_membership().as_ref().and_then(members::revocation_warning);
     let problems = revoked.into_iter().chain(details.warnings.iter().cloned());
     let problems = problems.collect::<Vec<_>>().join(". Also, ");
     let (status, detail) = match details.expires_s {

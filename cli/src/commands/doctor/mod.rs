@@ -9,10 +9,11 @@ use std::path::PathBuf;
 use mesh_frontend::{Tool, tool_names_in};
 use mesh_node::doctor::{Check, Status, probe};
 
-use super::{counted, print_line};
 use crate::args::DoctorArgs;
 use crate::error::CliError;
 use crate::exit;
+use crate::output::print_line;
+use crate::text::counted;
 
 pub(crate) fn run(args: &DoctorArgs) -> Result<(), CliError> {
     let checks = checks();

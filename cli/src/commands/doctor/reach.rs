@@ -3,7 +3,7 @@
 use mesh_node::control::Details;
 use mesh_node::doctor::{Check, Status};
 
-use super::super::counted;
+use crate::text::counted;
 
 /// Returns the check; `None` if no node of this version runs.
 pub(super) fn check(details: &Details) -> Option<Check> {

@@ -12,9 +12,10 @@ use mesh_node::doctor::{Check, Status};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::config::{CALL_VARIABLES, home};
+use crate::config::CALL_VARIABLES;
 use crate::error::CliError;
-use crate::exit;
+use crate::store::with_store;
+use crate::{exit, home};
 
 /// Name of the check that shows whether an engine works.
 pub(super) const THUNK: &str = "a thunk with limits";
@@ -62,7 +63,7 @@ fn check(name: &str, outcome: Outcome, hint: &'static str) -> Check {
 /// Writes a new object to the user's own store, and reads it back. The next collection removes it.
 fn write_to_store() -> Result<(), CliError> {
     let content = format!("mesh doctor {:?}\n", std::time::SystemTime::now()).into_bytes();
-    home::with_store(|store| {
+    with_store(|store| {
         let digest = store.put_bytes(&content)?;
         store.flush()?;
         match store.read(digest, digest.length)? == content {

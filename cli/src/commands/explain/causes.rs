@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::differences;
 use crate::commands::resolve::thunk;
-use crate::config::home::open_store;
+use crate::store::open_store;
 use crate::views::timeline::{Redaction, Step, Timeline};
 
 /// Maximum number of steps that are compared with their predecessors. Each comparison reads all input trees.

@@ -7,14 +7,12 @@ use std::time::UNIX_EPOCH;
 use mesh_protocol::time::Span;
 
 use super::causes;
-use crate::commands::{counted, print_line};
-use crate::config::home;
 use crate::error::CliError;
-use crate::exit;
+use crate::output::print_line;
 use crate::record::elapsed::Parts;
-use crate::ui::with_file_names;
-use crate::views::closing::duration;
+use crate::text::{counted, duration, with_file_names};
 use crate::views::timeline::{self, Build, Timeline};
+use crate::{exit, home};
 
 /// Maximum number of steps that are named for one reason.
 const NAMED: usize = 3;

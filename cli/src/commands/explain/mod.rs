@@ -23,15 +23,16 @@ use mesh_store::Store;
 
 use self::team::Colleague;
 pub(crate) use self::team::Misses;
+use super::explain_watched;
 use super::resolve::thunk;
-use super::{explain_watched, print_line};
 use crate::args::ExplainArgs;
-use crate::config::{self, BuildFlags, BuildSettings, Config, home};
+use crate::config::{self, BuildFlags, BuildSettings, Config};
 use crate::error::CliError;
 use crate::history::{self, History, Origin};
+use crate::output::print_line;
 use crate::record::summary::{LocalCall, WatchedCall};
-use crate::ui::is_source;
-use crate::{exit, tool_call};
+use crate::text::{escaped, is_source};
+use crate::{exit, home, programs};
 
 /// Maximum number of differences that are shown to people.
 const SHOWN: usize = 20;
@@ -153,10 +154,7 @@ fn explain_step(
     }
     let result = store.find_recorded(origin.thunk)?.filter(|_| origin.reused);
     if let Some(builder) = result.map_or(Ok(None), |it| store.copies().builder_of(&it))? {
-        print_line(format_args!(
-            "It has come from the member {}.",
-            crate::ui::escaped(&builder.name)
-        ))?;
+        print_line(format_args!("It has come from the member {}.", escaped(&builder.name)))?;
     }
     colleague.iter().try_for_each(print_colleague)?;
     print_path_dependence(origin.path_bound.as_deref())
@@ -202,7 +200,7 @@ fn print_path_dependence(reason: Option<&str>) -> Result<(), CliError> {
 fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), CliError> {
     let name = words.first().map_or("", String::as_str);
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
-    let (program, path) = tool_call::find_tool(OsStr::new(name));
+    let (program, path) = programs::find_tool(OsStr::new(name));
     let Some(program) = program.and_then(|it| mesh_frontend::plain_path(&directory.join(it)))
     else {
         return Err(CliError::new(exit::NOT_FOUND, format_args!("{name}: not found in PATH")));

@@ -18,10 +18,10 @@ use mesh_supervisor::FinishedStep;
 
 use super::fingerprints::{Difference, Fingerprints, Project, Step};
 use super::packages;
-use crate::commands::members;
-use crate::config::{self, home};
+use crate::node::members;
 use crate::record::Summary;
 use crate::views::statistics;
+use crate::{config, home};
 
 /// Number of steps that the end of a build describes in any case. Each costs about half a millisecond.
 const STEPS_MIN: usize = 256;

@@ -10,11 +10,13 @@ use mesh_store::Store;
 use serde_json::{Map, Value, json};
 
 use super::{ForceContext, ForceFailure};
+use crate::commands::devices;
 use crate::commands::input;
 use crate::commands::resolve::{self, InputCheck};
-use crate::commands::{counted, devices, print_line};
 use crate::error::CliError;
 use crate::exit;
+use crate::output::print_line;
+use crate::text::counted;
 
 /// Maximum number of input lines in progress; others stay unread.
 const LINES_AT_ONCE: usize = 4096;

@@ -11,8 +11,9 @@ use mesh_supervisor::placeholder;
 use serde_json::{Map, Value, json};
 
 use super::{ForceContext, ForceFailure};
-use crate::commands::{explain, print_line, resolve};
+use crate::commands::{explain, resolve};
 use crate::error::CliError;
+use crate::output::print_line;
 use crate::{exit, history};
 
 /// Meaning of one argument.

@@ -27,8 +27,7 @@ use super::{
 use crate::args::FunctionArgs;
 use crate::commands::runtime::Termination;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::{exit, stderr};
 
 /// Maximum number of connections besides those of invocations.
 const SPARE_CONNECTIONS: usize = 256;

@@ -15,8 +15,7 @@ use super::wrapped::WrappedRequest;
 use super::{Token, invoke, read_event};
 use crate::commands::runtime::Termination;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::{exit, stderr};
 
 pub(crate) const API_VARIABLE: &str = "AWS_LAMBDA_RUNTIME_API";
 

@@ -35,7 +35,7 @@ use super::runtime::{self, Termination};
 use crate::args::FunctionArgs;
 use crate::config::ENGINE_VARIABLE;
 use crate::error::CliError;
-use crate::ui::stderr;
+use crate::{logging, stderr};
 
 /// Variable with the secret that callers of the HTTP endpoint send as a bearer token.
 pub(super) const TOKEN_VARIABLE: &str = "MESH_FUNCTION_TOKEN";
@@ -275,8 +275,7 @@ async fn run_mesh(
 /// Returns this program without the credentials that platforms put into the environment.
 fn command(home: &Path) -> Command {
     let mut command = Command::new(own_program::PATH);
-    let kept =
-        [ENGINE_VARIABLE, crate::ui::logging::VARIABLE, mesh_sandbox::devices::PATH_VARIABLE];
+    let kept = [ENGINE_VARIABLE, logging::VARIABLE, mesh_sandbox::devices::PATH_VARIABLE];
     command.arg0("mesh").arg("--with-parent").process_group(0).env_clear();
     // Lambda is a wall. A server may run on any machine, so that its owner has to say so, as the image does.
     let engine = if std::env::var_os(lambda::API_VARIABLE).is_some() { "any" } else { "auto" };

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Answer, Failure, TOKEN_VARIABLE, Token, answer, invoke, refusal};
-use crate::ui::stderr;
+use crate::stderr;
 
 /// A request in the payload format 2.0 or 1.0.
 #[derive(Deserialize)]

@@ -4,17 +4,15 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use mesh_store::files;
 
 use super::invalid;
-use super::source::inside;
-use crate::args::is_stream;
-use crate::config::home;
 use crate::error::CliError;
-use crate::exit;
+use crate::output::is_stream;
+use crate::{exit, home};
 
 /// Offsets and lengths of the files of an archive.
 pub(super) type Members = BTreeMap<PathBuf, (u64, u64)>;
@@ -144,4 +142,17 @@ fn members(file: &File) -> io::Result<Members> {
         members.extend(members.get(&target).map(|place| (path, *place)));
     }
     Ok(members)
+}
+
+/// Returns a path without `.` and `..`, relative to a root that it cannot leave.
+pub(super) fn inside(path: &Path) -> PathBuf {
+    let mut clean = PathBuf::new();
+    for component in path.components() {
+        match component {
+            Component::Normal(name) => clean.push(name),
+            Component::ParentDir => drop(clean.pop()),
+            _ => {}
+        }
+    }
+    clean
 }

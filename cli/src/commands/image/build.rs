@@ -13,9 +13,10 @@ use serde_json::{Value, json};
 
 use super::{ARCHITECTURE, blob_path, digest_text};
 use crate::args::ImageBuildArgs;
-use crate::commands::{new_directory, output_file, print_line};
+use crate::commands::new_directory;
 use crate::error::CliError;
-use crate::exit;
+use crate::output::print_line;
+use crate::{exit, output};
 
 const PROGRAM: &str = "/usr/bin/mesh";
 
@@ -51,7 +52,7 @@ pub(super) fn run(args: &ImageBuildArgs) -> Result<(), CliError> {
     }
     let (files, digest) = layout(name, tag).map_err(CliError::io(own_program::PATH))?;
     match is_archive {
-        true => output_file::write(path, |file| file.write_all(&archive(&files, 0o644, &[])?))?,
+        true => output::file::write(path, |file| file.write_all(&archive(&files, 0o644, &[])?))?,
         false => new_directory::create(path, |made| {
             write_directory(made, &files).map_err(CliError::io(path))
         })?,

@@ -15,8 +15,8 @@ use mesh_store::Store;
 use mesh_watch::walk::LINKS_MAX;
 use tar::EntryType;
 
+use super::archive::inside;
 use super::invalid;
-use super::source::inside;
 use crate::error::CliError;
 
 const WHITEOUT: &str = ".wh.";

@@ -18,13 +18,14 @@ use serde::{Deserialize, Serialize};
 
 use self::layers::FileSystem;
 use self::source::Source;
-use super::{print_line, size};
 use crate::args::{ImageCommand, ImageImportArgs};
-use crate::config::home::{self, with_store};
 use crate::error::CliError;
-use crate::exit;
+use crate::output::print_line;
+use crate::store::with_store;
+use crate::text::{one_line, size};
 use crate::ui::JobLine;
-use crate::ui::{Verbosity, stderr};
+use crate::ui::Verbosity;
+use crate::{exit, home, stderr};
 
 /// Note of the pins of imported images. Each is on a tree with the root and a [`DESCRIPTION`].
 const PIN_NOTE: &str = "image";
@@ -209,7 +210,7 @@ fn blob_path(digest: &str) -> String {
 fn invalid(problem: impl std::fmt::Display) -> CliError {
     // The paths in an archive may have any length.
     const KEPT: usize = 200;
-    let mut text = super::one_line(&problem.to_string());
+    let mut text = one_line(&problem.to_string());
     if text.len() > 3 * KEPT {
         text.replace_range(
             text.floor_char_boundary(KEPT)..text.floor_char_boundary(text.len() - KEPT),

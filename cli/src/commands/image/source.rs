@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use mesh_protocol::name::{Digest, Hasher};
 use mesh_store::files;
 use serde_json::Value;
 
-use super::archive::{self, Members};
+use super::archive::{self, Members, inside};
 use super::select::{Candidate, is_for_here, own_platform, platform_text, select};
 use super::{JSON_BYTES_MAX, blob_path, digest_text, invalid};
 use crate::error::CliError;
@@ -160,19 +160,6 @@ impl<R: Read> Read for Hashed<R> {
         self.1.update(&buffer[..count]);
         Ok(count)
     }
-}
-
-/// Returns a path without `.` and `..`, relative to a root that it cannot leave.
-pub(super) fn inside(path: &Path) -> PathBuf {
-    let mut clean = PathBuf::new();
-    for component in path.components() {
-        match component {
-            Component::Normal(name) => clean.push(name),
-            Component::ParentDir => drop(clean.pop()),
-            _ => {}
-        }
-    }
-    clean
 }
 
 fn items(array: &Value) -> std::slice::Iter<'_, Value> {

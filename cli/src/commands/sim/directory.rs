@@ -10,9 +10,9 @@ use mesh_simulations::experiment::{
 use mesh_simulations::report::{Figure, RunReport, write_trace};
 use serde_json::{Value, json};
 
-use crate::commands::counted;
 use crate::error::CliError;
-use crate::ui::stderr;
+use crate::stderr;
+use crate::text::counted;
 
 /// Directory for the results of a run or a sweep.
 pub(super) struct Directory<'a>(&'a Path);

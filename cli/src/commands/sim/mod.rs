@@ -15,14 +15,14 @@ use mesh_simulations::experiment::{
 use mesh_simulations::kernel::SimDuration;
 use mesh_simulations::simulation::RunError;
 
-use super::{counted, print_line};
 use crate::args::{
     Settings, SimCalibrateArgs, SimCommand, SimCompareArgs, SimRunArgs, SimSweepArgs,
     SimValidateArgs,
 };
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::output::print_line;
+use crate::text::counted;
+use crate::{exit, stderr};
 
 pub(crate) fn run(command: &SimCommand) -> Result<(), CliError> {
     match command {

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{counted, figure, results, seeds};
 use crate::args::SimReplayArgs;
 use crate::error::CliError;
-use crate::ui::stderr;
+use crate::stderr;
 
 pub(super) fn run(args: &SimReplayArgs) -> Result<(), CliError> {
     // Reports a missing file with its own exit code.

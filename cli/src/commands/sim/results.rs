@@ -14,9 +14,10 @@ use serde_json::{Map, Value, json};
 use super::directory::Directory;
 use super::{ensure_complete, figure, finite, simulate, warn};
 use crate::args::{SimOutput, SimSweepArgs};
-use crate::commands::{counted, one_line, print_data, print_line};
 use crate::error::CliError;
-use crate::ui::stderr;
+use crate::output::{print_data, print_line};
+use crate::stderr;
+use crate::text::{counted, one_line};
 
 /// Maximum number of rows in the table of users on the terminal.
 const USERS_SHOWN: usize = 20;

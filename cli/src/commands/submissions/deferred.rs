@@ -23,13 +23,13 @@ use mesh_store::Store;
 use serde::{Deserialize, Serialize};
 
 use crate::args::{Command, ResultArgs};
-use crate::commands::job_home::TICKET_VARIABLE;
 use crate::commands::output_writer::{changed_meanwhile, has_changed};
-use crate::commands::{counted, print_bytes, test, xargs};
-use crate::config::home;
+use crate::commands::{test, xargs};
+use crate::environment::TICKET_VARIABLE;
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::output::print_bytes;
+use crate::text::counted;
+use crate::{exit, home, stderr};
 
 /// Note in a job of tests that one of those that ran before the submission has failed.
 const FAILED_HERE: &[u8] = b"a test failed before the submission";

@@ -13,11 +13,12 @@ use mesh_protocol::wire::submission::ThunkCounts;
 use mesh_store::Store;
 use serde_json::{Value, json};
 
-use super::{members, one_line, print_line, request_node, short, time_until, unexpected_reply};
 use crate::args::{CancelArgs, JsonArgs};
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::node::{members, request_node, unexpected_reply};
+use crate::output::print_line;
+use crate::text::{one_line, time_until};
+use crate::{exit, stderr};
 
 /// The jobs of this machine's node, the oldest first, and the members that it knows.
 struct JobList {
@@ -54,7 +55,7 @@ impl JobList {
     fn name(&self, peer: PeerId) -> String {
         let member = self.peers.members.iter().find(|member| member.peer == peer);
         let own = (peer == self.peers.own).then_some(&self.peers.name);
-        own.or(member.map(|member| &member.name)).cloned().unwrap_or_else(|| short(peer))
+        own.or(member.map(|member| &member.name)).cloned().unwrap_or_else(|| peer.short())
     }
 
     fn keepers(&self, job: &SubmissionInfo) -> Vec<String> {

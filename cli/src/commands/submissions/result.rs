@@ -19,11 +19,14 @@ use crate::args::ResultArgs;
 use crate::commands::force::fill_placeholder;
 use crate::commands::output_writer::OutputWriter;
 use crate::commands::run_result::status;
-use crate::commands::{one_line, output_streams, print_line, request_node, run};
-use crate::config::home;
+use crate::commands::{output_streams, run};
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::{JobLine, Verbosity, stderr};
+use crate::node::request_node;
+use crate::output::{print_line, print_to_stderr};
+use crate::store::with_store;
+use crate::text::one_line;
+use crate::ui::{JobLine, Verbosity};
+use crate::{exit, home, stderr};
 
 /// Time between two requests for the progress of a job.
 const POLL: Duration = Duration::from_millis(200);
@@ -97,14 +100,14 @@ fn wait(id: SubmissionId, line: &mut JobLine) -> Result<ValueName, CliError> {
 
 /// Delivers the result of a job, and returns the exit code. The job stays if that fails or is interrupted.
 fn deliver(id: SubmissionId, result: ValueName, args: &ResultArgs) -> Result<u8, CliError> {
-    let submission = home::with_store(|store| Ok(read_submission(store, id)?))?;
+    let submission = with_store(|store| Ok(read_submission(store, id)?))?;
     if submission.continuation.is_empty() {
         return write_outputs(id, &submission, result, args).map(|()| exit::SUCCESS);
     }
     if !args.entered {
         return deferred::enter(id, &submission, args);
     }
-    let code = home::with_store(|store| {
+    let code = with_store(|store| {
         deferred::resume(store, &submission, SubmissionResult::read(store, result)?, args.overwrite)
     })?;
     if !args.keep && code < exit::SIGNALLED {
@@ -122,7 +125,7 @@ fn write_outputs(
 ) -> Result<(), CliError> {
     let umask = run::read_umask();
     let mut is_cut = false;
-    let failure = home::with_store(|store| {
+    let failure = with_store(|store| {
         let result = SubmissionResult::read(store, result)?;
         let targets = || submission.targets.iter().zip(&result.outputs);
         for ((output, destination), object) in targets().filter(|_| !args.overwrite) {
@@ -156,7 +159,7 @@ fn write_outputs(
         for (_, [stdout, messages]) in result.streams {
             match is_command {
                 true => is_cut |= !run::show(store, stdout, messages)?,
-                false => stderr::write_bytes(&output_streams::messages(store, messages)?)?,
+                false => print_to_stderr(&output_streams::messages(store, messages)?)?,
             }
         }
         Ok(result.failure)

@@ -16,11 +16,13 @@ use mesh_supervisor::placeholder;
 use super::{JobList, deferred, upload};
 use crate::args::{SandboxArgs, SubmitArgs};
 use crate::commands::force::ForceTarget;
-use crate::commands::{one_line, print_line, run, unexpected_reply, withheld};
-use crate::config::{BuildFlags, BuildSettings, Config, SendSettings, home};
+use crate::commands::{run, withheld};
+use crate::config::{BuildFlags, BuildSettings, Config, SendSettings};
 use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use crate::node::{members, unexpected_reply};
+use crate::output::print_line;
+use crate::text::one_line;
+use crate::{exit, home, stderr};
 
 type Targets = Vec<(OutputRef, Destination)>;
 
@@ -103,8 +105,7 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
             list.keepers(job).join(", ")
         ),
     });
-    let checks =
-        || crate::commands::members::details().ok().flatten().is_some_and(|it| it.checks_results);
+    let checks = || members::details().ok().flatten().is_some_and(|it| it.checks_results);
     if job.saved.group.keepers != [list.peers.own] && checks() {
         stderr::write_line(
             "mesh: warning: --check does not verify a job that another member leads; with --check 100, this node leads its jobs",

@@ -8,9 +8,11 @@ use mesh_node::submissions::UploadInfo;
 use mesh_protocol::wire::submission::SubmissionId;
 use mesh_store::Store;
 
-use crate::commands::{request_node, size};
 use crate::error::CliError;
-use crate::ui::{JobLine, Verbosity, stderr};
+use crate::node::request_node;
+use crate::stderr;
+use crate::text::size;
+use crate::ui::{JobLine, Verbosity};
 
 /// Time between two requests for the progress.
 const POLL: Duration = Duration::from_millis(500);

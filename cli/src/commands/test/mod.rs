@@ -16,10 +16,9 @@ use self::report::Report;
 use super::runtime;
 use crate::args::TestArgs;
 use crate::error::CliError;
-use crate::exit;
 use crate::record::Unit;
-use crate::ui::stderr;
 use crate::views::Ending;
+use crate::{exit, stderr};
 
 /// Exit status of a program that SIGPIPE has ended.
 const BROKEN_PIPE: u8 = exit::SIGNALLED + 13;

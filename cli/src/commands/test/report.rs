@@ -9,12 +9,13 @@ use mesh_runner::test::{Reason, TestResult, Verdict};
 
 use super::junit;
 use crate::args::TestArgs;
-use crate::commands::{counted, output_file, print_bytes, print_data, print_line};
 use crate::error::CliError;
-use crate::exit;
+use crate::output::{print_bytes, print_data, print_line};
 use crate::record::Summary;
-use crate::ui::{JobLine, Verbosity, escaped, stderr};
+use crate::text::{counted, escaped};
+use crate::ui::{JobLine, Verbosity};
 use crate::views::closing::{self, Closing};
+use crate::{exit, output, stderr};
 
 /// Number of tests that `--explain` names for each reason, unless it is `--verbose`.
 const NAMES_SHOWN: usize = 5;
@@ -97,7 +98,7 @@ impl<'a> Report<'a> {
                 self.explain(&suite, &reason, &tests)
             }
             Event::SuiteNote { suite, text } => {
-                stderr::write_line(crate::ui::escaped(&format!("mesh: {suite}: {text}")));
+                stderr::write_line(escaped(&format!("mesh: {suite}: {text}")));
             }
             Event::SuiteUnshared { suite, text: reason } if !quiet => {
                 stderr::write_line(format_args!(
@@ -213,7 +214,7 @@ impl<'a> Report<'a> {
             return Ok(());
         };
         let text = junit::report(&self.results, error).to_string().map_err(io::Error::other);
-        text.and_then(|text| output_file::create(path)?.write_all(text.as_bytes()))
+        text.and_then(|text| output::file::create(path)?.write_all(text.as_bytes()))
             .map_err(CliError::io(path))
     }
 }

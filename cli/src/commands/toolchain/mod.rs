@@ -19,10 +19,13 @@ use mesh_store::Store;
 use serde::Serialize;
 
 use self::archive::ReadError;
-use super::{one_line, output_file, print_line, put, runtime, size, try_node};
-use crate::args::{JsonArgs, ToolchainExportArgs, ToolchainImportArgs, is_stream};
+use super::{put, runtime};
+use crate::args::{JsonArgs, ToolchainExportArgs, ToolchainImportArgs};
 use crate::error::CliError;
-use crate::exit;
+use crate::node::try_node;
+use crate::output::{is_stream, print_line};
+use crate::text::{one_line, size};
+use crate::{exit, output};
 
 /// Note of the pins that protect imported toolchains.
 const PIN_NOTE: &str = "toolchain";
@@ -216,7 +219,7 @@ pub(crate) fn export(store: &Store, args: &ToolchainExportArgs) -> Result<(), Cl
     }
     let toolchains = names.iter().map(|name| Ok((*name, leaves(store, *name)?)));
     let toolchains = toolchains.collect::<Result<Vec<_>, CliError>>()?;
-    output_file::write(&args.file, |file| archive::write(store, &toolchains, file))?;
+    output::file::write(&args.file, |file| archive::write(store, &toolchains, file))?;
     names.iter().filter(|_| !is_stream(&args.file)).try_for_each(print_line)
 }
 

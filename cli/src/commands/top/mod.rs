@@ -13,11 +13,13 @@ use ratatui::crossterm::event::{self, Event, KeyCode, KeyModifiers};
 use tokio::sync::{mpsc, watch};
 
 use self::view::View;
+use super::pool_feed;
 use super::runtime::{self, Termination};
-use super::{pool_feed, print_line, unexpected_reply};
 use crate::args::JsonArgs;
-use crate::config::home;
 use crate::error::CliError;
+use crate::home;
+use crate::node::unexpected_reply;
+use crate::output::print_line;
 use crate::views::timeline::{self, Build};
 
 /// Number of this machine's latest builds that are shown.

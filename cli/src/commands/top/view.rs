@@ -19,9 +19,7 @@ use ratatui::style::{Color, Style, Stylize};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::{Paragraph, Row, Table, Widget};
 
-use crate::commands::{counted, one_line, size};
-use crate::record::saving::saving_text;
-use crate::ui::with_file_names;
+use crate::text::{counted, one_line, saving_text, size, with_file_names};
 use crate::views::timeline::{Build, Totals};
 
 /// Colours of requesters. Their letters tell them apart without colours, and beyond these.

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::{Cause, End, LOG_BYTES, LOGS_MAX, Line, STEPS_MAX, Start, Step, Totals, files};
-use crate::views::trace::{position, row};
+use crate::views::rows::{position, row};
 
 /// Size of the parts of a log that contain its first and its last line.
 const EDGE_BYTES: u64 = 8 << 10;

@@ -2,7 +2,7 @@
 
 use mesh_protocol::disclosure::{declares_credential, is_harmless};
 
-use crate::commands::one_line;
+use crate::text::one_line;
 
 /// Minimum size of a value that is looked for in text. Shorter ones occur by chance.
 const VALUE_BYTES_MIN: usize = 8;

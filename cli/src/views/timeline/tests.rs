@@ -6,6 +6,7 @@ use super::*;
 use crate::record::Entry;
 use crate::record::saving::Speeds;
 use crate::record::script::{BUILD, Script};
+use crate::text::command_line;
 
 fn log(home: &Path) -> TimelineWriter {
     TimelineWriter::new(home.to_owned(), "mesh make", home, std::time::Instant::now())
@@ -123,6 +124,6 @@ fn the_end_of_a_log_of_release_0_2_is_read() {
 fn a_secret_with_a_quote_is_found_in_a_quoted_word() {
     let redaction =
         Redaction::of([("PASSWORD".to_owned(), "it's-9f3k2x7q".to_owned())].into_iter());
-    let line = crate::ui::command_line(["sh", "-c", "login it's-9f3k2x7q"].iter());
+    let line = command_line(["sh", "-c", "login it's-9f3k2x7q"].iter());
     assert_eq!(redaction.apply(&line), "sh -c 'login $PASSWORD'");
 }

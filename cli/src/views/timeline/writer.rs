@@ -15,6 +15,7 @@ use super::{
     Totals, files,
 };
 use crate::record::runs::{Run, RunEnd, Subject};
+use crate::text::command_line;
 
 /// Maximum number of running steps that are named. They have to fit into the end of a log.
 const HERE_MAX: usize = 8;
@@ -45,7 +46,7 @@ type Chain = (Span, u32);
 impl TimelineWriter {
     pub(crate) fn of_this_command(home: PathBuf, began: Instant) -> Self {
         let words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
-        let command = crate::ui::command_line(std::iter::once("mesh".to_owned()).chain(words));
+        let command = command_line(std::iter::once("mesh".to_owned()).chain(words));
         Self::new(home, &command, &std::env::current_dir().unwrap_or_default(), began)
     }
 

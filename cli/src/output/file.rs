@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use crate::args::is_stream;
+use super::is_stream;
 use crate::error::CliError;
 
 /// Has `fill` write the content of a file. A regular file is replaced when its content is complete, or not at all.
@@ -27,13 +27,13 @@ pub(crate) fn write(
 }
 
 /// Creates or truncates a file, which may be an output stream: see [`open`].
-pub(super) fn create(path: &Path) -> io::Result<File> {
+pub(crate) fn create(path: &Path) -> io::Result<File> {
     open(path, File::options().write(true).create(true).truncate(true))
 }
 
 /// Opens a file. `/dev/stdout` and `/dev/stderr` cannot be opened again if they are sockets or belong
 /// to another user, so their descriptors stand in then.
-pub(super) fn open(path: &Path, options: &OpenOptions) -> io::Result<File> {
+pub(crate) fn open(path: &Path, options: &OpenOptions) -> io::Result<File> {
     options.open(path).or_else(|error| match path.to_str() {
         Some("/dev/stdout" | "/dev/fd/1") => {
             io::stdout().as_fd().try_clone_to_owned().map(File::from)

@@ -1,14 +1,17 @@
 //! The next step after a command line that mesh has refused.
 
+mod synonyms;
+
 use std::ffi::OsString;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command, Error};
 
-use super::spelling;
-use super::synonyms::{DESTRUCTIVE, OPTIONS, SETTINGS, TASKS, has};
-use crate::config::{advice, home};
-use crate::ui::node_log::NodeLog;
+use self::synonyms::{DESTRUCTIVE, OPTIONS, SETTINGS, TASKS, has};
+use crate::args::{definition, spelling};
+use crate::config::advice;
+use crate::home;
+use crate::logging::node_log::NodeLog;
 
 /// Suggestions that clap makes by spelling.
 const SIMILAR: [ContextKind; 2] = [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg];
@@ -19,7 +22,7 @@ pub(crate) fn for_refused(line: &[OsString], error: &mut Error) -> Option<String
     let words =
         Vec::from_iter(rest.iter().filter_map(|it| it.to_str()).take_while(|it| *it != "--"));
     let words = words.trim_prefix(&["help"]);
-    let mut root = super::definition();
+    let mut root = definition();
     root.build();
     let (mut command, mut depth) = (&root, 0);
     while let Some(inner) = words.get(depth).and_then(|word| command.find_subcommand(word)) {

@@ -9,8 +9,10 @@ use mesh_protocol::name::ThunkName;
 use mesh_protocol::thunk::Thunk;
 use mesh_recorder::command_of;
 
+use super::one_line;
+
 /// Maximum length of a description, which is more than the width of a terminal.
-pub(super) const DESCRIPTION_CHARS: usize = 400;
+const DESCRIPTION_CHARS: usize = 400;
 
 /// Number of lines above which a word would hide the rest of its command.
 const SCRIPT_LINES: usize = 20;
@@ -70,7 +72,7 @@ fn describe_tool(thunk: &Thunk) -> Option<String> {
 
 /// Shortens text and replaces control characters, so that it fits on a line and cannot control the terminal.
 pub(crate) fn printable(text: &str) -> String {
-    crate::commands::one_line(&String::from_iter(text.chars().take(DESCRIPTION_CHARS)))
+    one_line(&String::from_iter(text.chars().take(DESCRIPTION_CHARS)))
 }
 
 /// Leaves out the directories of the paths in a text, the longest first, until it has at most `room` bytes.

@@ -3,6 +3,9 @@
 //! Code that logs never waits for standard error, which may be a slow terminal or pipe: a thread writes the
 //! lines from a bounded queue. Lines that do not fit are dropped, and the next line says how many.
 
+pub(crate) mod node_log;
+pub(crate) mod timestamp;
+
 use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,11 +16,6 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-
-use super::timestamp;
-use crate::config::Setting;
-use crate::error::CliError;
-use crate::exit;
 
 /// Environment variable that overrides `log` in the configuration file.
 pub(crate) const VARIABLE: &str = "MESH_LOG";
@@ -46,14 +44,6 @@ pub(crate) fn filter(text: &str) -> Option<Targets> {
         None => is_level(part),
     };
     text.split(',').all(is_good).then(|| text.parse().ok()).flatten()
-}
-
-/// Parses the filter in effect.
-pub(crate) fn parse(setting: &Setting<String>) -> Result<Targets, CliError> {
-    filter(&setting.value).ok_or_else(|| {
-        let text = format!("{}: {:?}; allowed: {FILTER_FORM}", setting.origin, setting.value);
-        CliError::new(exit::USAGE, text)
-    })
 }
 
 /// Log of this process. Dropping it writes the queued lines.

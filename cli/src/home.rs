@@ -3,15 +3,18 @@
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use mesh_store::{Store, StoreOptions, files};
+use mesh_store::files;
 
-use crate::config::{self, Config};
 use crate::error::CliError;
 use crate::exit;
-use crate::ui::stderr;
 
 /// Directory that replaces the home while commands run plainly.
 pub(crate) static SUBSTITUTE: OnceLock<PathBuf> = OnceLock::new();
+
+/// Returns true if the work of this process runs [plainly](crate::confinement).
+pub(crate) fn is_plain() -> bool {
+    SUBSTITUTE.get().is_some()
+}
 
 /// Returns the directory that contains all state.
 pub(crate) fn directory() -> Result<PathBuf, CliError> {
@@ -80,32 +83,4 @@ fn xdg(
 
 fn variable(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
-}
-
-/// Opens the user's store, calls `work` and closes the store, also after an error. Closing flushes new
-/// objects to the disk and brings the store within its quota.
-pub(crate) fn with_store<T>(
-    work: impl FnOnce(&Store) -> Result<T, CliError>,
-) -> Result<T, CliError> {
-    let store = open_store()?;
-    let done = work(&store);
-    let closed = store.close();
-    let done = done?;
-    closed?;
-    Ok(done)
-}
-
-/// Opens the user's store and prints its notice, if there is one. The caller has to close the store.
-pub(crate) fn open_store() -> Result<Store, CliError> {
-    let quota_bytes = config::store(&Config::of_home()?, None).quota_bytes.value;
-    let home = directory()?;
-    // Private, because it also contains files beside the store.
-    files::create_private_directory(&home).map_err(CliError::io(&home))?;
-    let options = StoreOptions::new(home.join("store")).quota_bytes(quota_bytes);
-    let store = Store::open(options)?;
-    store.trust().accept_unconfirmed_if(|| config::audience().accepts_unconfirmed());
-    if let Some(notice) = store.notice() {
-        stderr::write_line(format_args!("mesh: {notice}"));
-    }
-    Ok(store)
 }

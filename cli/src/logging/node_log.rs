@@ -19,7 +19,7 @@ const BYTES_MAX: u64 = 8 * 1024 * 1024;
 static IS_STDERR: AtomicBool = AtomicBool::new(false);
 
 /// Returns lines for standard error, with timestamps if that is the log.
-pub(super) fn for_stderr(lines: String) -> String {
+pub(crate) fn for_stderr(lines: String) -> String {
     if IS_STDERR.load(Ordering::Relaxed) { timestamp::add(&lines) } else { lines }
 }
 
