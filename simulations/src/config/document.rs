@@ -7,7 +7,6 @@ use std::sync::Arc;
 use toml::de::{DeTable, DeValue};
 
 use super::error::{ConfigError, Origin};
-use super::section::Section;
 use crate::input::{Format, read_text};
 use crate::limits::SCENARIO_BYTES_MAX;
 
@@ -45,7 +44,7 @@ impl Value {
 pub struct Document {
     file: String,
     directory: PathBuf,
-    root: BTreeMap<String, ConfigValue>,
+    pub(super) root: BTreeMap<String, ConfigValue>,
     fingerprint: u64,
     /// Shared between the many copies that a sweep makes.
     text: Arc<str>,
@@ -120,11 +119,6 @@ impl Document {
     /// Returns the overrides in the order in which they were applied.
     pub fn settings(&self) -> &[String] {
         &self.settings
-    }
-
-    /// Returns the top-level table.
-    pub fn root(&self) -> Section<'_> {
-        Section::new(self, String::new(), &self.root, Origin::Line(1))
     }
 
     /// Returns a number that changes with the text and with the overrides.

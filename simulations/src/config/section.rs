@@ -58,8 +58,15 @@ pub struct Section<'a> {
     warnings: Arc<Mutex<Vec<String>>>,
 }
 
+impl Document {
+    /// Returns the top-level table.
+    pub fn root(&self) -> Section<'_> {
+        Section::new(self, String::new(), &self.root, Origin::Line(1))
+    }
+}
+
 impl<'a> Section<'a> {
-    pub(super) fn new(
+    fn new(
         document: &'a Document,
         path: String,
         table: &'a BTreeMap<String, ConfigValue>,

@@ -13,7 +13,6 @@ mod statistics;
 mod sweep;
 mod tables;
 mod users;
-mod warnings;
 
 pub use calibrate::{Calibration, machine_toml};
 pub use compare::{Comparison, Difference};
@@ -27,7 +26,8 @@ pub use users::{UserMeans, Users};
 
 use rayon::prelude::*;
 
-use crate::simulation::{FullOutcome, Outcome, Summary, counted};
+use crate::plural::counted;
+use crate::simulation::{FullOutcome, Outcome, Summary};
 
 /// Simulates a scenario under each seed.
 pub fn run_seeds(
@@ -90,9 +90,9 @@ impl Runs {
     /// Describes the seeds that reached the horizon, if there are any.
     pub fn cutoff(&self) -> Option<String> {
         let (seed, reason) = self.cutoffs.first()?;
-        let others = match self.cutoffs.len() as u64 - 1 {
+        let others = match self.cutoffs.len() - 1 {
             0 => String::new(),
-            more => format!(" (also under {})", counted(more, "other seed", "other seeds")),
+            more => format!(" (also under {})", counted(more, "other seed")),
         };
         Some(format!(
             "seed {seed}{others}: {reason}. The metrics end there; set a later horizon for the rest"

@@ -8,7 +8,7 @@ use mesh_protocol::sched::placement::PlacementName;
 use mesh_protocol::typed::units;
 
 use crate::config::{ConfigError, Document};
-use crate::simulation::counted;
+use crate::plural::counted;
 use crate::workload::{RecordedBuild, RecordedMesh, Trace};
 
 /// Recorded build on the machines that executed it, and on more like them.
@@ -97,7 +97,7 @@ impl Replay<'_> {
         let is_protocol = !mesh.members.is_empty() && self.policy.parse::<PlacementName>().is_ok();
         let mut text = format!(
             "title = \"A recorded build on {}\"\nfidelity = \"{}\"\nseeds = 1\n",
-            counted(self.hosts + 1 + mesh.members.len() as u64, "machine", "machines"),
+            counted(self.hosts + 1 + mesh.members.len() as u64, "machine"),
             if is_protocol { "protocol" } else { "flow" }
         );
         if is_protocol && trace.has_history {

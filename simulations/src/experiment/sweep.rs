@@ -12,10 +12,10 @@ use super::scenario::{Scenario, SimulationError};
 use super::tables::write_summaries;
 use crate::config::{ConfigError, Document};
 use crate::limits::CELLS_MAX;
+use crate::memory::has_room;
 use crate::policy::PolicyChoice;
 use crate::provenance::{InputFile, VERSION};
 use crate::simulation::Summary;
-use crate::simulation::memory::has_room;
 
 /// Keys of a scenario, with the values of each.
 #[derive(Clone, Debug, Default)]

@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 
 use crate::limits::PIECE_BYTES_MAX;
-use crate::simulation::memory::{available, has_room};
+use crate::memory::{available, has_room};
 
 /// Allocation that needs no look at the limits, in bytes.
 const SMALL_BYTES: u64 = 8 << 20;

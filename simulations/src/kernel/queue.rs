@@ -98,6 +98,14 @@ impl<E> EventQueue<E> {
         Some(event)
     }
 
+    /// Cancels the event that `timer` identifies, if any, and schedules `next` in its place.
+    pub fn replace(&mut self, timer: &mut Option<EventId>, next: Option<(SimTime, E)>) {
+        let next = next.map(|(at, event)| self.schedule(at, event));
+        if let Some(earlier) = std::mem::replace(timer, next) {
+            self.cancel(earlier);
+        }
+    }
+
     /// Returns the time of the next event.
     pub fn next_time(&mut self) -> Option<SimTime> {
         loop {

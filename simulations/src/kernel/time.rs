@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::{Add, Sub};
 
-use mesh_protocol::time::Span;
+use mesh_protocol::time::{Span, Time};
 
 /// Time since the start of the simulation, in nanoseconds (up to 584 years).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -99,6 +99,18 @@ impl From<SimDuration> for Span {
 impl From<Span> for SimDuration {
     fn from(span: Span) -> Self {
         Self(span.us().saturating_mul(1_000))
+    }
+}
+
+impl From<SimTime> for Time {
+    fn from(time: SimTime) -> Self {
+        Self::ZERO + SimDuration(time.0).into()
+    }
+}
+
+impl From<Time> for SimTime {
+    fn from(time: Time) -> Self {
+        Self::ZERO + (time - Time::ZERO).into()
     }
 }
 

@@ -8,7 +8,8 @@ use mesh_protocol::sched::burst::{
 use mesh_protocol::sched::claim;
 use mesh_protocol::time::Span;
 
-use super::event_loop::{MeshEvent, MeshSim};
+use super::MeshSim;
+use super::event::MeshEvent;
 use super::member::host_of;
 use super::store::Store;
 use crate::kernel::{Purpose, RandomStream, SimDuration, SimTime};

@@ -11,35 +11,13 @@ use std::sync::Arc;
 use mesh_protocol::graph::Outputs;
 use mesh_protocol::sched::audit::{AuditRuns, Audits, Finding, Judgement};
 use mesh_protocol::sched::lease;
-use mesh_protocol::wire::claim::LeaseId;
 
-use super::event_loop::{MeshEvent, MeshSim};
+use super::MeshSim;
+use super::event::{Check, MeshEvent, PendingReceipt};
 use super::member::peer;
 use super::world::MeshWorld;
-use crate::kernel::{Purpose, RandomStream, SimDuration, SimTime};
+use crate::kernel::{Purpose, RandomStream, SimDuration};
 use crate::platform::HostId;
-use crate::workload::TaskId;
-
-/// Receipt whose outputs are on their way to the requester.
-pub(super) struct PendingReceipt {
-    pub(super) home: HostId,
-    /// Worker, with its incarnation.
-    pub(super) worker: (HostId, u32),
-    pub(super) lease: LeaseId,
-    pub(super) task: TaskId,
-    pub(super) outputs: Outputs,
-    /// Whether to check the result once its outputs have arrived.
-    pub(super) is_checked: bool,
-    /// Time at which the lease was granted.
-    pub(super) granted: SimTime,
-}
-
-/// Receipt that is being checked.
-pub(super) struct Check {
-    receipt: PendingReceipt,
-    runs: AuditRuns,
-    took: SimDuration,
-}
 
 impl Check {
     fn start(mut self: Box<Self>, world: &mut MeshWorld<'_>) {

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use mesh_protocol::wire::claim::FromRequester;
 
-use super::event_loop::{MeshEvent, MeshSim};
-use super::streams::Message;
+use super::MeshSim;
+use super::event::{MeshEvent, Message};
 use crate::kernel::{EventId, EventQueue, Processors, SimDuration};
 use crate::platform::{CpuCosts, HostId, Platform, SharedMachine};
 

@@ -11,7 +11,8 @@ use mesh_protocol::sched::force::RunId;
 use mesh_protocol::sched::lease::{self, Room};
 use mesh_protocol::time::Span;
 
-use super::event_loop::{MeshEvent, MeshSim};
+use super::MeshSim;
+use super::event::MeshEvent;
 use super::member::{SimMember, host_of, peer};
 use super::node_limits::leasable_memory;
 use super::tasks::TaskKind;

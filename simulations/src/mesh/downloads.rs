@@ -18,24 +18,20 @@ use mesh_protocol::sched::forwarding::{Delivery, ForwarderEnd, Lines, Referrals}
 use mesh_protocol::wire::forwarding::Role;
 use mesh_protocol::wire::transfer::WantedRange;
 
-use super::checks::PendingReceipt;
-use super::event_loop::MeshEvent;
-use super::links::Links;
+use super::event::{DownloadId, MeshEvent, PendingReceipt};
 use super::member::{host_of, peer};
 use super::tasks;
 use super::world::MeshWorld;
 use crate::kernel::{EventId, EventQueue, SimTime};
-use crate::network::{FlowId, Topology};
+use crate::network::{FlowId, Flows, Topology};
 use crate::platform::HostId;
 use crate::simulation::TransferRecord;
 use crate::workload::{ObjectId, TaskId};
 
 /// Maximum number of parts of an object. Each costs a recomputation of the rates.
 const PARTS_MAX: u64 = 32;
-
-/// Identifies a download. Numbers are not reused.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct DownloadId(u64);
+/// Number of flows with one bottleneck from which they share one event.
+const CROWD_MIN: usize = 256;
 
 /// Content of a download.
 pub(super) enum Cargo {
@@ -97,7 +93,7 @@ struct Endpoint {
 
 /// Downloads of all hosts.
 pub(super) struct Downloads {
-    links: Links,
+    flows: Flows<DownloadId>,
     all: BTreeMap<DownloadId, Download>,
     endpoints: BTreeMap<HostId, Endpoint>,
     next: u64,
@@ -122,7 +118,7 @@ impl Download {
 impl Downloads {
     pub(super) fn new(topology: &Topology) -> Self {
         Self {
-            links: Links::new(topology),
+            flows: Flows::new(topology, Some(CROWD_MIN)),
             all: BTreeMap::new(),
             endpoints: BTreeMap::new(),
             next: 0,
@@ -131,7 +127,7 @@ impl Downloads {
 
     /// Updates the rates at the end of an instant.
     pub(super) fn update_rates(&mut self, queue: &mut EventQueue<MeshEvent>) {
-        self.links.update(queue);
+        self.flows.update(queue, MeshEvent::PartReceived);
     }
 
     pub(super) fn len(&self) -> usize {
@@ -310,7 +306,7 @@ impl Downloads {
         let Some(download) = self.all.get(&id) else { return };
         let Stage::Asking(from, _) = download.stage else { return };
         let (path, _) = world.topology.path(&world.hosts, from, download.order.to);
-        let flow = self.links.start(world.queue.now(), path, download.range().1, id);
+        let flow = self.flows.start(world.queue.now(), path, download.range().1, id);
         self.set_stage(id, Stage::Receiving(from, world.queue.now(), flow));
     }
 
@@ -323,7 +319,7 @@ impl Downloads {
                 from
             }
             Stage::Receiving(from, _, flow) => {
-                self.links.stop(&mut world.queue, flow);
+                self.flows.stop(&mut world.queue, flow);
                 from
             }
         };

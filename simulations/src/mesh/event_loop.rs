@@ -1,121 +1,39 @@
 //! Event loop of the mesh engine.
 
 use std::collections::BTreeMap;
-use std::rc::Rc;
-use std::sync::Arc;
 
 use mesh_protocol::limits;
-use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::force::{FailureClass, RunId};
 use mesh_protocol::sched::history::History;
 use mesh_protocol::sched::member::Simulation;
 use mesh_protocol::sched::{claim, lease, member, offload};
-use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::claim::{FromRequester, Lease};
-use mesh_protocol::wire::offer::{Offer, ResourceClass};
+use mesh_protocol::wire::offer::ResourceClass;
 
 use super::bursts::SimBurst;
-use super::checks::{Check, Checks, PendingReceipt};
+use super::checks::Checks;
 use super::cpu::SharedCpus;
 use super::directors::Directors;
-use super::downloads::{DownloadId, Downloads};
+use super::downloads::Downloads;
+use super::event::{MeshEvent, Message, StreamEnd};
 use super::liars::LiarTracker;
-use super::member::{Action, Execution, Fetched, SimMember, host_of};
+use super::member::{Action, SimMember, host_of};
 use super::node_limits::{self, Limit};
 use super::offers::Offers;
-use super::roles::{Hearing, Membership};
+use super::roles::Membership;
 use super::sessions::{Sessions, Step};
-use super::streams::{ClaimStream, Message, StreamEnd};
 use super::tasks::{self, TaskKind, TaskTable};
 use super::world::MeshWorld;
-use super::{ClaimProtocol, Options, ProtocolPolicies};
-use crate::kernel::{SimDuration, SimTime};
+use super::{ClaimProtocol, MeshSim, Options, ProtocolPolicies};
+use crate::kernel::SimTime;
 use crate::platform::HostId;
 use crate::simulation::memory::{EVENT_BYTES, Gauge};
 use crate::simulation::{FinalState, FullOutcome, Remainder, RunError, Setup, TaskRecord};
 use crate::workload::{JobId, TaskId};
 
-pub(super) enum MeshEvent {
-    JobArrived(JobId),
-    Timer(HostId, u32),
-    OfferReceived(HostId, PeerId, Rc<[Offer]>),
-    /// The next message of a stream reaches this end.
-    MessageReceived(u32, StreamEnd),
-    InputsFetched(HostId, u32, claim::JobKey, Fetched),
-    /// The sandbox of an execution has started; the rest takes this long.
-    SandboxStarted(HostId, u32, Execution, SimDuration),
-    Executed(HostId, u32, Execution),
-    /// A member sends a message.
-    SendMessage(u32, StreamEnd, Box<Message>),
-    /// A user's command has submitted a task to its node.
-    TaskSubmitted(TaskId),
-    /// A user's command has received the result of a task.
-    ResultReceived(HostId, TaskId),
-    /// A work item on a shared machine has ended.
-    CpuTimeElapsed(usize),
-    /// The outputs of a receipt have arrived, or the fetch has failed.
-    OutputsFetched(u32, PendingReceipt),
-    /// An execution of a check has ended.
-    CheckDone(Box<Check>),
-    HostDown(HostId),
-    /// The owner of a host starts or stops using it.
-    OwnerActive(HostId, bool),
-    HostUp(HostId),
-    /// Other hosts detect the outage of a host.
-    OutageDetected(HostId),
-    /// The last message of a worker has reached a requester, which will drop it at this time.
-    WorkerSilent(HostId, StreamId, Time),
-    BurstPoll,
-    /// The sender of a download begins to send a part.
-    PartRequested(DownloadId),
-    PartReceived(DownloadId),
-    /// The receiver of a download detects that its sender is down.
-    SenderLost(DownloadId),
-    /// An execution of a trial has ended after this time.
-    TrialRan(Box<Hearing>, SimDuration),
-    /// The conviction of a volunteer reaches all members.
-    Excluded(PeerId),
-    /// The external policy of a requester asked for a message at this time.
-    PolicyWake(HostId),
-    /// The session of a job has a deadline, or the slots of the workers have changed.
-    SessionTimer(JobId),
-}
-
-pub(super) struct MeshSim<'a> {
-    pub(super) world: MeshWorld<'a>,
-    pub(super) sessions: Sessions,
-    pub(super) policies: ProtocolPolicies,
-    pub(super) machines: SharedCpus,
-    pub(super) simulation: Simulation,
-    pub(super) membership: Membership,
-    pub(super) downloads: Downloads,
-    pub(super) directors: Directors,
-    memory: Gauge,
-    pub(super) streams: Vec<ClaimStream>,
-    pub(super) free_streams: Vec<u32>,
-    pub(super) owner_active: Vec<bool>,
-    /// True if hosts do not measure their speeds.
-    pub(super) lacks_speeds: bool,
-    pub(super) tasks: TaskTable<'a>,
-    pub(super) thunks: Vec<Option<Arc<Thunk>>>,
-    job_done_at: Vec<SimTime>,
-    pub(super) offers: Offers,
-    /// Whether the placement policy uses updated levels.
-    follows_levels: bool,
-    pub(super) liars: LiarTracker,
-    pub(super) checks: Checks,
-    pub(super) burst: Option<SimBurst>,
-    error: Option<RunError>,
-}
-
 /// Run times that the requesters remember.
 pub(super) type Histories = BTreeMap<HostId, History>;
-
-/// Converts a time of the state machines.
-pub(super) fn sim_time(time: Time) -> SimTime {
-    SimTime::ZERO + (time - Time::ZERO).into()
-}
 
 impl<'a> MeshSim<'a> {
     pub(super) fn new(
@@ -161,7 +79,6 @@ impl<'a> MeshSim<'a> {
             world,
             policies,
         };
-        sim.world.check_static_limits();
         for host in hosts {
             if sim.world.hosts.group(setup.platform, host).burst.is_none() {
                 sim.start_host(host);
@@ -201,7 +118,7 @@ impl<'a> MeshSim<'a> {
             self.memory.grow(EVENT_BYTES)?;
             self.apply_after_cpu_time(event);
             self.follow_sessions();
-            self.world.topology.check_routes()?;
+            self.world.topology.check_routes().map_err(RunError::Route)?;
             if let Some(error) = self.error.take() {
                 return Err(error);
             }
@@ -237,7 +154,7 @@ impl<'a> MeshSim<'a> {
         for running in self.world.members.iter().flatten().flat_map(|it| it.running.values()) {
             self.world.totals.busy_core_s += (last - running.since).seconds();
         }
-        let end = Time::ZERO + (last - SimTime::ZERO).into();
+        let end = Time::from(last);
         for beats in self.streams.iter_mut().filter_map(|stream| stream.heartbeats.as_mut()) {
             self.world.totals.messages +=
                 beats.close(end, StreamEnd::Worker) + beats.close(end, StreamEnd::Requester);
@@ -360,7 +277,7 @@ impl<'a> MeshSim<'a> {
         self.directors.touch(host);
         let Some(member) = &mut self.world.members[host.index()] else { return };
         let Some(deadline) = member.next_deadline() else { return };
-        let at = sim_time(deadline).max(self.world.queue.now());
+        let at = SimTime::from(deadline).max(self.world.queue.now());
         if member.timer.is_some_and(|(timer, _)| timer <= at) {
             return;
         }

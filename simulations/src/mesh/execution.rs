@@ -5,8 +5,8 @@ use mesh_protocol::sched::{claim, lease, offload};
 use mesh_protocol::thunk::{Reduction, Usage};
 use mesh_protocol::wire::claim::SignedReduction;
 
-use super::checks::PendingReceipt;
-use super::event_loop::{MeshEvent, MeshSim};
+use super::MeshSim;
+use super::event::{MeshEvent, PendingReceipt};
 use super::member::{Execution, RunningTask, peer};
 use super::tasks;
 use super::world::MeshWorld;

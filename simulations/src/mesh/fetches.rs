@@ -9,22 +9,15 @@ use mesh_protocol::sched::force::Failure;
 use mesh_protocol::sched::lease::PendingResult;
 use mesh_protocol::wire::claim::Lease;
 
-use super::checks::PendingReceipt;
+use super::MeshSim;
 use super::downloads::{Cargo, Order};
-use super::event_loop::{MeshEvent, MeshSim, sim_time};
-use super::member::{Fetched, host_of};
+use super::event::{MeshEvent, PendingReceipt};
+use super::member::{Fetch, host_of};
 use super::tasks;
 use super::world::MeshWorld;
 use crate::kernel::SimTime;
 use crate::platform::HostId;
-use crate::workload::{ObjectId, ObjectOrigin, TaskId};
-
-/// Lease that waits for inputs.
-pub(super) struct Fetch {
-    task: TaskId,
-    thunk: Fetched,
-    missing: usize,
-}
+use crate::workload::{ObjectId, ObjectOrigin};
 
 impl MeshWorld<'_> {
     /// Schedules the evaluation of a receipt whose outputs have arrived, or never will.
@@ -148,7 +141,7 @@ impl MeshSim<'_> {
             task,
             outputs,
             is_checked,
-            granted: sim_time(granted),
+            granted: SimTime::from(granted),
         };
         if bytes == 0 || self.liars.is_blocked(now, home, worker) {
             return self.world.schedule_receipt(now, receipt);

@@ -8,7 +8,7 @@
 use mesh_protocol::limits::{CLAIM_TIMEOUT, HEARTBEAT};
 use mesh_protocol::time::{Span, Time};
 
-use super::streams::StreamEnd;
+use super::event::StreamEnd;
 
 /// Heartbeats of one claim stream.
 #[derive(Clone, Copy, Debug, Default)]

@@ -16,7 +16,6 @@ use mesh_protocol::wire::claim::{Capabilities, FromRequester, FromWorker, Lease,
 use mesh_protocol::wire::offer::Offer;
 
 use super::ProtocolPolicies;
-use super::fetches::Fetch;
 use super::tasks;
 use crate::kernel::{EventId, Purpose, RandomStream, SimTime};
 use crate::platform::HostId;
@@ -61,6 +60,13 @@ impl Execution {
     pub(super) fn is_local(self) -> bool {
         !matches!(self, Self::Leased(_))
     }
+}
+
+/// Lease that waits for inputs.
+pub(super) struct Fetch {
+    pub(super) task: TaskId,
+    pub(super) thunk: Fetched,
+    pub(super) missing: usize,
 }
 
 /// Task that a host executes.

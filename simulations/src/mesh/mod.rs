@@ -30,12 +30,12 @@ mod checks;
 mod cpu;
 mod directors;
 mod downloads;
+mod event;
 mod event_loop;
 mod execution;
 mod fetches;
 mod heartbeats;
 mod liars;
-mod links;
 mod member;
 mod node_limits;
 mod offers;
@@ -47,13 +47,31 @@ mod streams;
 mod tasks;
 mod world;
 
+use std::sync::Arc;
+
+use mesh_protocol::sched::member::Simulation;
 use mesh_protocol::sched::policy_name::PolicyNames;
+use mesh_protocol::thunk::Thunk;
 
 pub use self::offers::{ClaimProtocol, GOSSIP_DEGREE};
 pub(crate) use self::tasks::TaskKind;
 
+use self::bursts::SimBurst;
+use self::checks::Checks;
+use self::cpu::SharedCpus;
+use self::directors::Directors;
+use self::downloads::Downloads;
+use self::liars::LiarTracker;
+use self::offers::Offers;
+use self::roles::Membership;
+use self::sessions::Sessions;
+use self::streams::ClaimStream;
+use self::tasks::TaskTable;
+use self::world::MeshWorld;
+use crate::kernel::SimTime;
 use crate::policy::external::Invocation;
-use crate::simulation::{FullOutcome, Outcome, RunError, Setup};
+use crate::simulation::memory::Gauge;
+use crate::simulation::{FullOutcome, RunError, Setup};
 
 /// Policies of all requesters and workers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -78,21 +96,6 @@ pub struct Options {
     pub external: Option<Invocation>,
 }
 
-/// Simulates the setup with the default options. Reaching the horizon is an error.
-pub fn run(setup: Setup<'_>, policies: ProtocolPolicies) -> Result<Outcome, RunError> {
-    simulate(setup, policies, &Options::default())?.before(setup.horizon)
-}
-
-/// Simulates the setup until all jobs are done, or until the horizon. Transfers always share links, so
-/// the fields `network` and `data` have no effect. Only an external policy uses `estimates` and `ahead`.
-pub fn simulate(
-    setup: Setup<'_>,
-    policies: ProtocolPolicies,
-    options: &Options,
-) -> Result<Outcome, RunError> {
-    Ok(simulate_as(setup, policies, options, TaskKind::Thunks, Knowledge::default())?.outcome)
-}
-
 /// Knowledge of the requesters at the start.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Knowledge {
@@ -102,7 +105,36 @@ pub(crate) struct Knowledge {
     pub(crate) lacks_speeds: bool,
 }
 
-/// Like [`simulate`], for tasks of either kind, and for requesters with some knowledge.
+/// State of a running simulation. Each part acts on the world, and the methods connect the parts.
+struct MeshSim<'a> {
+    world: MeshWorld<'a>,
+    sessions: Sessions,
+    policies: ProtocolPolicies,
+    machines: SharedCpus,
+    simulation: Simulation,
+    membership: Membership,
+    downloads: Downloads,
+    directors: Directors,
+    memory: Gauge,
+    streams: Vec<ClaimStream>,
+    free_streams: Vec<u32>,
+    owner_active: Vec<bool>,
+    /// True if hosts do not measure their speeds.
+    lacks_speeds: bool,
+    tasks: TaskTable<'a>,
+    thunks: Vec<Option<Arc<Thunk>>>,
+    job_done_at: Vec<SimTime>,
+    offers: Offers,
+    /// Whether the placement policy uses updated levels.
+    follows_levels: bool,
+    liars: LiarTracker,
+    checks: Checks,
+    burst: Option<SimBurst>,
+    error: Option<RunError>,
+}
+
+/// Simulates the setup until all jobs are done, or until the horizon. Transfers always share links, so
+/// the fields `network` and `data` have no effect. Only an external policy uses `estimates` and `ahead`.
 pub(crate) fn simulate_as(
     setup: Setup<'_>,
     policies: ProtocolPolicies,
@@ -112,7 +144,7 @@ pub(crate) fn simulate_as(
 ) -> Result<FullOutcome, RunError> {
     let _memory = setup.reserve([200, 60, 1_500, 0])?;
     let mut histories = event_loop::Histories::new();
-    let start = || event_loop::MeshSim::new(setup, policies, options, kind, lacks_speeds);
+    let start = || MeshSim::new(setup, policies, options, kind, lacks_speeds);
     for _ in 0..earlier_runs {
         start()?.run(&mut histories)?;
     }

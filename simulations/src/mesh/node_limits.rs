@@ -1,10 +1,11 @@
 //! Limits of real nodes that a scenario can reach, and the errors and warnings that name them.
 
+use std::collections::BTreeSet;
+
 use mesh_protocol::limits;
 
 use super::tasks::{self, MIB};
-use super::world::MeshWorld;
-use crate::platform::{HostGroup, HostId};
+use crate::platform::HostGroup;
 use crate::simulation::{RunError, Setup};
 use crate::workload::TaskId;
 
@@ -69,38 +70,20 @@ pub(super) fn check_tasks(setup: &Setup<'_>) -> Result<(), RunError> {
     Err(RunError::Unplaceable { task, reason })
 }
 
-impl MeshWorld<'_> {
-    /// Records the limits that the scenario reaches whatever happens in it.
-    pub(super) fn check_static_limits(&mut self) {
-        let Setup { platform, graph, .. } = self.setup;
-        let mut memories = Vec::from_iter(graph.tasks().iter().map(|task| task.memory));
-        memories.sort_unstable();
-        let fitting = |memory: u64| memories.partition_point(|needed| *needed <= memory);
-        let groups = || platform.groups.iter();
-        let found = [
-            (Limit::Cores, groups().any(|group| group.cores as usize > limits::CLAIM_LEASES)),
-            (
-                Limit::MemoryClasses,
-                groups().any(|group| fitting(leasable_memory(group)) < fitting(group.memory)),
-            ),
-            (
-                Limit::BurstUsers,
-                groups().any(|group| group.burst.is_some()) && self.homes.len() > 1,
-            ),
-        ];
-        self.limits.extend(
-            found.into_iter().filter_map(|(limit, is_reached)| is_reached.then_some(limit)),
-        );
+/// Returns the limits that a scenario reaches whatever happens in it, if users submit from this number of hosts.
+pub(super) fn static_limits(
+    Setup { platform, graph, .. }: &Setup<'_>,
+    homes: usize,
+) -> BTreeSet<Limit> {
+    let mut memories = Vec::from_iter(graph.tasks().iter().map(|task| task.memory));
+    memories.sort_unstable();
+    let fitting = |memory: u64| memories.partition_point(|needed| *needed <= memory);
+    let mut found = BTreeSet::new();
+    for group in &platform.groups {
+        let is_rounded = fitting(leasable_memory(group)) < fitting(group.memory);
+        found.extend((group.cores as usize > limits::CLAIM_LEASES).then_some(Limit::Cores));
+        found.extend(is_rounded.then_some(Limit::MemoryClasses));
+        found.extend((group.burst.is_some() && homes > 1).then_some(Limit::BurstUsers));
     }
-
-    /// Records the limit if the running tasks of a host exceed its memory.
-    pub(super) fn check_memory_sum(&mut self, host: HostId) {
-        let memory = self.hosts.group(self.setup.platform, host).memory;
-        let Some(member) = self.members[host.index()].as_ref().filter(|_| memory < u64::MAX) else {
-            return;
-        };
-        if member.running_memory > memory.into() {
-            self.limits.insert(Limit::MemorySum);
-        }
-    }
+    found
 }

@@ -39,7 +39,8 @@ use mesh_protocol::sched::offer::{OfferDelays, has_grown};
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::offer::{Offer, ResourceClass};
 
-use super::event_loop::{MeshEvent, MeshSim};
+use super::MeshSim;
+use super::event::MeshEvent;
 use super::member::peer;
 use super::world::MeshWorld;
 use crate::kernel::{Purpose, RandomStream, SimDuration};

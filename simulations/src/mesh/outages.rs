@@ -3,12 +3,12 @@
 use mesh_protocol::sched::{lease, member, offer};
 use mesh_protocol::wire::claim::Capabilities;
 
-use super::event_loop::{MeshEvent, MeshSim, sim_time};
+use super::MeshSim;
+use super::event::{MeshEvent, StreamEnd};
 use super::member::SimMember;
-use super::streams::StreamEnd;
 use super::tasks::{MIB, PLATFORM};
 use super::world::MeshWorld;
-use crate::kernel::{Purpose, RandomStream};
+use crate::kernel::{Purpose, RandomStream, SimTime};
 use crate::platform::{Availability, HostId, OutageKind};
 use crate::simulation::Setup;
 
@@ -125,7 +125,7 @@ impl MeshSim<'_> {
             self.world
                 .queue
                 .schedule(detected_at, MeshEvent::MessageReceived(index, StreamEnd::Requester));
-            if let Some(at) = timeout.filter(|at| sim_time(*at) <= detected_at) {
+            if let Some(at) = timeout.filter(|at| SimTime::from(*at) <= detected_at) {
                 // By then the requester has the claim, which may still be on its way.
                 let event = MeshEvent::WorkerSilent(home, served, at);
                 self.world.queue.schedule(self.world.queue.now() + platform.control_latency, event);

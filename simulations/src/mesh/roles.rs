@@ -13,12 +13,13 @@ use std::sync::Arc;
 use mesh_protocol::disclosure::Audience;
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::audit::{Standings, Trial, TrialStep, Volunteers};
-use mesh_protocol::sched::lease::{self, Dispute, Verification};
+use mesh_protocol::sched::lease::{self, Verification};
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::admission::{Cohort, Grant, MeshId, Roles};
 use mesh_protocol::wire::claim::Open;
 
-use super::event_loop::{MeshEvent, MeshSim};
+use super::MeshSim;
+use super::event::{Hearing, MeshEvent};
 use super::member::{host_of, peer};
 use super::tasks;
 use super::world::MeshWorld;
@@ -34,13 +35,6 @@ pub(super) struct Membership {
     excluded: BTreeSet<HostId>,
     /// True if tasks read the bytes that others make, so that requesters track who has them.
     has_products: bool,
-}
-
-/// Trial of a volunteer.
-pub(super) struct Hearing {
-    home: HostId,
-    dispute: Box<Dispute>,
-    trial: Trial,
 }
 
 impl Hearing {

@@ -15,7 +15,7 @@ use mesh_protocol::sched::offload::{
 };
 use mesh_protocol::time::Time;
 
-use super::event_loop::{MeshEvent, sim_time};
+use super::event::MeshEvent;
 use super::tasks::TaskKind;
 use super::world::MeshWorld;
 use crate::platform::HostId;
@@ -189,7 +189,7 @@ impl Sessions {
             .min();
         if let Some(at) = deadline.filter(|at| session.timer.is_none_or(|timer| *at < timer)) {
             session.timer = Some(at);
-            world.queue.schedule(sim_time(at), MeshEvent::SessionTimer(job));
+            world.queue.schedule(at.into(), MeshEvent::SessionTimer(job));
         }
     }
 }

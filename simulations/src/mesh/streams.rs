@@ -4,27 +4,12 @@ use std::collections::VecDeque;
 
 use mesh_protocol::peer::StreamId;
 use mesh_protocol::sched::{claim, lease};
-use mesh_protocol::wire::claim::{FromRequester, FromWorker, Open, Terms};
+use mesh_protocol::wire::claim::{FromRequester, Open, Terms};
 
-use super::ClaimProtocol;
-use super::event_loop::{MeshEvent, MeshSim};
+use super::event::{MeshEvent, Message, StreamEnd};
 use super::heartbeats::Heartbeats;
+use super::{ClaimProtocol, MeshSim};
 use crate::platform::HostId;
-
-/// Message on a claim stream.
-pub(super) enum Message {
-    Opened(Open),
-    FromWorker(FromWorker),
-    FromRequester(FromRequester),
-    Closed,
-}
-
-/// End of a claim stream.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum StreamEnd {
-    Worker,
-    Requester,
-}
 
 /// Claim stream between a worker and a requester.
 pub(super) struct ClaimStream {
@@ -52,15 +37,6 @@ impl ClaimStream {
     pub(super) fn break_off(&mut self) {
         self.open[StreamEnd::Worker as usize] = false;
         self.queue[StreamEnd::Requester as usize].push_back(Message::Closed);
-    }
-}
-
-impl StreamEnd {
-    pub(super) fn other(self) -> Self {
-        match self {
-            Self::Worker => Self::Requester,
-            Self::Requester => Self::Worker,
-        }
     }
 }
 

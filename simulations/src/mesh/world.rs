@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use mesh_protocol::time::Time;
 use mesh_protocol::wire::admission::TicketId;
 
-use super::event_loop::MeshEvent;
+use super::event::MeshEvent;
 use super::member::{Action, SimMember};
-use super::node_limits::Limit;
+use super::node_limits::{Limit, static_limits};
 use super::store::Store;
 use crate::kernel::{EventQueue, SimDuration, SimTime};
 use crate::network::Topology;
 use crate::platform::{Availability, CacheState, HostId, Hosts};
 use crate::simulation::{History, Setup, TaskRecord, Totals};
-use crate::workload::{JobId, ObjectId, ObjectOrigin, TaskId};
+use crate::workload::{ObjectId, ObjectOrigin, TaskId};
 
 /// State that all parts of the engine act on. It schedules events, and applies none.
 pub(super) struct MeshWorld<'a> {
@@ -45,16 +45,12 @@ impl<'a> MeshWorld<'a> {
     pub(super) fn new(setup: Setup<'a>) -> Self {
         let hosts = Hosts::new(setup.platform, setup.seed);
         let tasks = setup.graph.tasks().len();
-        let mut is_home = vec![false; hosts.len()];
-        for job in (0..setup.graph.jobs().len() as u32).map(JobId) {
-            is_home[setup.home(job).index()] = true;
-        }
-        let all = || (0..is_home.len() as u32).map(HostId);
-        let homes = Vec::from_iter(all().filter(|host| is_home[host.index()]));
+        let is_home = setup.homes(&hosts);
+        let homes = Vec::from_iter(hosts.ids().filter(|host| is_home[host.index()]));
         let quota = |host: HostId| {
             hosts.group(setup.platform, host).store.filter(|_| !is_home[host.index()])
         };
-        let stores = all().map(|host| Store::new(quota(host))).collect();
+        let stores = hosts.ids().map(|host| Store::new(quota(host))).collect();
         Self {
             topology: Topology::new(setup.platform, &hosts),
             queue: EventQueue::default(),
@@ -65,7 +61,7 @@ impl<'a> MeshWorld<'a> {
             executions: vec![0; tasks],
             totals: Totals::default(),
             history: History::default(),
-            limits: BTreeSet::new(),
+            limits: static_limits(&setup, homes.len()),
             availability: Availability::default(),
             setup,
             hosts,
@@ -80,7 +76,7 @@ impl<'a> MeshWorld<'a> {
     }
 
     pub(super) fn time(&self) -> Time {
-        Time::ZERO + (self.queue.now() - SimTime::ZERO).into()
+        self.queue.now().into()
     }
 
     pub(super) fn member(&mut self, host: HostId) -> Option<&mut SimMember> {
@@ -159,5 +155,16 @@ impl<'a> MeshWorld<'a> {
     pub(super) fn count_check_time(&mut self, took: SimDuration) {
         self.totals.busy_core_s += took.seconds();
         self.totals.checked_core_s += took.seconds();
+    }
+
+    /// Records the limit if the running tasks of a host exceed its memory.
+    pub(super) fn check_memory_sum(&mut self, host: HostId) {
+        let memory = self.hosts.group(self.setup.platform, host).memory;
+        let Some(member) = self.members[host.index()].as_ref().filter(|_| memory < u64::MAX) else {
+            return;
+        };
+        if member.running_memory > memory.into() {
+            self.limits.insert(Limit::MemorySum);
+        }
     }
 }

@@ -19,15 +19,16 @@
 
 mod exchange;
 mod fair_share;
+mod flows;
 
 pub(crate) use exchange::Exchange;
 pub use fair_share::{FairShare, FlowId};
+pub(crate) use flows::Flows;
 
 use std::sync::{Arc, OnceLock};
 
 use crate::limits::HOPS_MAX;
 use crate::platform::{HostId, Hosts, Link, Platform, RoutedLink, Routes, Tcp};
-use crate::simulation::RunError;
 
 /// Memory of a simulation for each link, in bytes.
 pub(crate) const LINK_BYTES: u64 = 128;
@@ -151,11 +152,6 @@ impl Topology {
         Self { bandwidth, latencies_s, is_shared, groups_at, routes, tcp, worst, gap }
     }
 
-    /// Returns the bandwidth of every link, in bytes per second.
-    pub fn bandwidths(&self) -> &[f64] {
-        &self.bandwidth
-    }
-
     /// Visits the links from one host to another, and returns the latency that belongs to none of
     /// them. Returns `None` if a platform file has no usable route.
     fn walk(
@@ -192,8 +188,8 @@ impl Topology {
     }
 
     /// Returns an error if [`Self::path`] was called for two hosts without a route.
-    pub(crate) fn check_routes(&self) -> Result<(), RunError> {
-        self.gap.get().map_or(Ok(()), |gap| Err(RunError::Route(gap.clone())))
+    pub(crate) fn check_routes(&self) -> Result<(), String> {
+        self.gap.get().map_or(Ok(()), |gap| Err(gap.clone()))
     }
 
     /// Returns the seconds until the first byte arrives, and the rate that the window of TCP allows,

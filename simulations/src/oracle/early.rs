@@ -6,11 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use super::state::{OracleSim, Phase};
+use super::state::Phase;
 use super::transfers::Receiver;
-use super::{LeaseKey, TransferKey};
+use super::{LeaseKey, OracleSim, Placement, TransferKey};
 use crate::platform::HostId;
-use crate::policy::Placement;
 use crate::simulation::DataModel;
 use crate::workload::{ObjectId, TaskId};
 
@@ -66,7 +65,7 @@ impl OracleSim<'_> {
         if phase == Phase::Unrevealed {
             return Err("the task of this plan is not known");
         }
-        if host.index() >= self.host_states.len() {
+        if host.index() >= self.hosts.len() {
             return Err("no such host");
         }
         let is_open = matches!(phase, Phase::Waiting | Phase::Ready | Phase::Orphaned);
@@ -81,7 +80,7 @@ impl OracleSim<'_> {
     pub(super) fn send_early(&mut self, task: TaskId, input: ObjectId) {
         let Some(&Some(host)) = self.early.planned.get(task.index()) else { return };
         let is_due = self.exists[input.index()]
-            && super::View(self).is_available(host)
+            && self.host_states[host].is_available()
             && self.needs_fetch(host, input)
             && !self.early.edges.contains_key(&(task, input, host))
             && self.choose_source(input, host).is_some();

@@ -1,8 +1,8 @@
 //! Fetches of objects: the choice of a source, and the arrival.
 
-use super::TransferKey;
-use super::state::{OracleEvent, OracleSim};
+use super::state::OracleEvent;
 use super::transfers::Receiver;
+use super::{OracleSim, TransferKey};
 use crate::kernel::{Purpose, RandomStream, SimDuration};
 use crate::platform::HostId;
 use crate::simulation::{DataModel, TransferRecord};

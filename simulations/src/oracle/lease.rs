@@ -1,8 +1,8 @@
 //! Leases, from placement to receipt.
 
-use super::LeaseKey;
-use super::state::{OracleEvent, OracleSim, Phase};
+use super::state::{OracleEvent, Phase};
 use super::transfers::Receiver;
+use super::{LeaseKey, OracleSim};
 use crate::kernel::{EventId, SimDuration, SimTime};
 use crate::platform::HostId;
 use crate::simulation::{DataModel, TaskRecord};
@@ -51,12 +51,13 @@ impl OracleSim<'_> {
         if !self.tasks.get(task.index()).is_some_and(|state| state.phase == Phase::Ready) {
             return Err("the task is not ready");
         }
-        if host.index() >= self.host_states.len() {
+        if host.index() >= self.hosts.len() {
             return Err("no such host");
         }
-        let cores = self.share(task, host)?;
-        let partners = self.partners(host, self.setup.graph.cores(task) - cores);
-        self.host_states[host.index()].memory_free -= self.setup.graph.task(task).memory;
+        let cores = self.host_states.share(self.setup.graph, task, host)?;
+        let lacking = self.setup.graph.cores(task) - cores;
+        let partners = self.host_states.partners(&self.hosts, host, lacking);
+        self.host_states[host].memory_free -= self.setup.graph.task(task).memory;
         let key = self.leases.insert(Lease {
             task,
             host,
@@ -71,13 +72,13 @@ impl OracleSim<'_> {
             fetched: 0,
         });
         for (host, cores) in std::iter::once((host, cores)).chain(partners.iter().copied()) {
-            let node = &mut self.host_states[host.index()];
+            let node = &mut self.host_states[host];
             node.room -= cores;
             node.leases.push(key);
-            self.update_free(host);
+            self.changed |= self.host_states.update(host);
         }
         for (partner, cores) in partners {
-            self.host_states[partner.index()].cores_free -= cores;
+            self.host_states[partner].cores_free -= cores;
         }
         let state = &mut self.tasks[task.index()];
         state.phase = Phase::Leased(key);
@@ -85,44 +86,6 @@ impl OracleSim<'_> {
         self.early.on_placed(task);
         self.send_control(key, OracleEvent::LeaseReceived(key));
         Ok(())
-    }
-
-    /// Returns the number of a task's cores that a host would give, or the reason why it cannot
-    /// accept the task now.
-    pub(super) fn share(&self, task: TaskId, host: HostId) -> Result<u32, &'static str> {
-        let (graph, node) = (self.setup.graph, &self.host_states[host.index()]);
-        let cores = graph.cores(task);
-        if node.free_leases() == 0 {
-            return Err("the host has no room");
-        }
-        if node.memory_free < graph.task(task).memory {
-            return Err("the host has too little free memory");
-        }
-        if cores == 1 {
-            return Ok(1);
-        }
-        if graph.is_batch() {
-            let fits = node.idle > 0 && u64::from(cores) <= self.idle_cores;
-            return fits.then_some(cores.min(node.idle)).ok_or("too few cores are idle");
-        }
-        let fits = cores <= node.room.min(self.hosts.group(self.setup.platform, host).cores);
-        fits.then_some(cores).ok_or("the host has too few free cores")
-    }
-
-    /// Chooses idle cores on the fastest hosts other than `host`.
-    fn partners(&self, host: HostId, mut cores: u32) -> Vec<(HostId, u32)> {
-        if cores == 0 {
-            return Vec::new();
-        }
-        let others = super::View(self).free_hosts().filter(|&other| other != host);
-        let shares = others.map_while(|other| {
-            let share = cores.min(self.host_states[other.index()].idle);
-            cores -= share;
-            (share > 0).then_some((other, share))
-        });
-        let shares = shares.collect();
-        debug_assert_eq!(cores, 0, "the idle cores are miscounted");
-        shares
     }
 
     /// Schedules an event of a lease after the control latency.
@@ -182,14 +145,14 @@ impl OracleSim<'_> {
     }
 
     fn enqueue(&mut self, key: LeaseKey, host: HostId) {
-        self.host_states[host.index()].queue.push_back(key);
+        self.host_states[host].queue.push_back(key);
         self.start_next(host);
     }
 
     /// Executes queued tasks while cores are free.
     pub(super) fn start_next(&mut self, host: HostId) {
-        while let Some(&key) = self.host_states[host.index()].queue.front() {
-            let node = &mut self.host_states[host.index()];
+        while let Some(&key) = self.host_states[host].queue.front() {
+            let node = &mut self.host_states[host];
             let Some(lease) = self.leases.get(key).filter(|lease| lease.cores <= node.cores_free)
             else {
                 return;
@@ -232,7 +195,7 @@ impl OracleSim<'_> {
         let (task, host) = (lease.task, lease.host);
         self.totals.busy_core_s +=
             (now - lease.started).seconds() * f64::from(self.setup.graph.cores(task));
-        self.host_states[host.index()].cores_free += lease.cores;
+        self.host_states[host].cores_free += lease.cores;
         for output in self.setup.graph.outputs(task) {
             match self.setup.data {
                 DataModel::Edges => self.made_at[output.index()] = host,
@@ -325,18 +288,17 @@ impl OracleSim<'_> {
     /// Removes a lease and frees its resources.
     pub(super) fn release(&mut self, key: LeaseKey) -> Option<Lease> {
         let lease = self.leases.try_remove(key)?;
-        self.host_states[lease.host.index()].memory_free +=
-            self.setup.graph.task(lease.task).memory;
+        self.host_states[lease.host].memory_free += self.setup.graph.task(lease.task).memory;
         for (host, cores) in lease.shares() {
-            let node = &mut self.host_states[host.index()];
+            let node = &mut self.host_states[host];
             node.room += cores;
             if let Some(at) = node.leases.iter().position(|&other| other == key) {
                 node.leases.swap_remove(at);
             }
-            self.update_free(host);
+            self.changed |= self.host_states.update(host);
         }
         for &(partner, cores) in &lease.partners {
-            self.host_states[partner.index()].cores_free += cores;
+            self.host_states[partner].cores_free += cores;
             self.start_next(partner);
         }
         Some(lease)

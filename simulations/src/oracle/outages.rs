@@ -1,9 +1,9 @@
 //! Outages of hosts, and the recovery of lost tasks and objects.
 
-use super::LeaseKey;
 use super::lease::Stage;
 use super::replicas::Replica;
-use super::state::{OracleEvent, OracleSim, Phase};
+use super::state::{OracleEvent, Phase};
+use super::{LeaseKey, OracleSim};
 use crate::platform::{Availability, HostId, OutageKind};
 use crate::simulation::Setup;
 use crate::workload::{ObjectId, ObjectOrigin, TaskId};
@@ -28,8 +28,8 @@ impl OracleSim<'_> {
 
     /// Updates a host when its owner starts or stops using it.
     pub(super) fn on_owner_active(&mut self, host: HostId, owner_active: bool) {
-        self.host_states[host.index()].owner_active = owner_active;
-        self.update_free(host);
+        self.host_states[host].owner_active = owner_active;
+        self.changed |= self.host_states.update(host);
         if owner_active {
             self.updates.owned_hosts.push(host);
             self.changed = true;
@@ -47,12 +47,12 @@ impl OracleSim<'_> {
 
     /// Stops a host's executions and transfers when it goes down.
     pub(super) fn on_host_down(&mut self, host: HostId) {
-        self.host_states[host.index()].up = false;
-        self.update_free(host);
+        self.host_states[host].up = false;
+        self.changed |= self.host_states.update(host);
         self.totals.count_departure(self.queue.now());
         self.replicas.host_down(host);
-        self.host_states[host.index()].queue.clear();
-        for key in self.host_states[host.index()].leases.clone() {
+        self.host_states[host].queue.clear();
+        for key in self.host_states[host].leases.clone() {
             self.abort(key, host);
         }
         for key in self.transfers.incoming(host).to_vec() {
@@ -61,7 +61,7 @@ impl OracleSim<'_> {
         }
         for key in self.transfers.outgoing(host).to_vec() {
             self.transfers.stop(&mut self.queue, key);
-            self.host_states[host.index()].stalled.push(key);
+            self.host_states[host].stalled.push(key);
         }
         let noticed = self.queue.now() + self.setup.platform.detection_delay;
         self.queue.schedule(noticed, OracleEvent::OutageDetected(host));
@@ -73,7 +73,7 @@ impl OracleSim<'_> {
         let Some(lease) = self.leases.get(key) else { return };
         // The lease of a batch job may belong to another host, which stays up.
         let holder = lease.host;
-        let node = &mut self.host_states[holder.index()];
+        let node = &mut self.host_states[holder];
         match lease.stage {
             Stage::Reporting => return,
             Stage::Running => {
@@ -87,7 +87,7 @@ impl OracleSim<'_> {
         }
         if let Some(lease) = self.revoke(key) {
             self.tasks[lease.index()].phase = Phase::Orphaned;
-            self.host_states[host.index()].orphans.push(lease);
+            self.host_states[host].orphans.push(lease);
             self.totals.aborted += 1;
         }
         self.start_next(holder);
@@ -106,13 +106,13 @@ impl OracleSim<'_> {
     pub(super) fn on_outage_detected(&mut self, host: HostId) {
         self.updates.lost_hosts.push(host);
         self.changed = true;
-        for task in std::mem::take(&mut self.host_states[host.index()].orphans) {
+        for task in std::mem::take(&mut self.host_states[host].orphans) {
             if self.tasks[task.index()].phase == Phase::Orphaned {
                 self.tasks[task.index()].phase = Phase::Waiting;
                 self.update_ready(task);
             }
         }
-        for key in std::mem::take(&mut self.host_states[host.index()].stalled) {
+        for key in std::mem::take(&mut self.host_states[host].stalled) {
             // The key may belong to a new transfer by now. That one is either not stalled, or
             // stalled for the same reason.
             if self.transfers.is_stalled(key) {
@@ -123,9 +123,9 @@ impl OracleSim<'_> {
 
     /// Restores a host with the objects on its disk.
     pub(super) fn on_host_up(&mut self, host: HostId) {
-        self.host_states[host.index()].up = true;
+        self.host_states[host].up = true;
         self.replicas.host_up(host);
-        self.update_free(host);
+        self.changed |= self.host_states.update(host);
         self.schedule_outage(host);
     }
 

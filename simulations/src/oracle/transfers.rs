@@ -4,7 +4,7 @@ use super::replicas::{Replica, Replicas};
 use super::state::OracleEvent;
 use super::{LeaseKey, TransferKey};
 use crate::kernel::{EventId, EventQueue, SimDuration, SimTime};
-use crate::network::{FairShare, FlowId, Model, Topology};
+use crate::network::{FlowId, Flows, Model, Topology};
 use crate::platform::{HostId, Hosts};
 use crate::simulation::{DataModel, Setup};
 use crate::workload::{ObjectId, TaskId};
@@ -57,10 +57,8 @@ pub(super) struct Transfers {
     outgoing: Vec<Vec<TransferKey>>,
     /// True if hosts keep what they fetch, so that leases share transfers.
     has_replicas: bool,
-    fair: Option<FairShare>,
-    /// Transfer of each flow.
-    flows: Vec<Option<TransferKey>>,
-    changes: Vec<(FlowId, SimTime)>,
+    /// `None` if transfers do not share links.
+    flows: Option<Flows<TransferKey>>,
     started: u64,
 }
 
@@ -71,9 +69,7 @@ impl Transfers {
             incoming: vec![Vec::new(); hosts],
             outgoing: vec![Vec::new(); hosts],
             has_replicas: setup.data == DataModel::Objects,
-            fair: (setup.network == Model::Fair).then(|| FairShare::new(topology.bandwidths())),
-            flows: Vec::new(),
-            changes: Vec::new(),
+            flows: (setup.network == Model::Fair).then(|| Flows::new(topology, None)),
             started: 0,
         }
     }
@@ -153,7 +149,7 @@ impl Transfers {
         let Some(transfer) = self.all.get_mut(key) else { return };
         self.started += 1;
         let (path, latency) = topology.path(hosts, from, transfer.to);
-        let (seconds, event) = match self.fair {
+        let (seconds, event) = match self.flows {
             Some(_) => (latency, OracleEvent::TransferStarted(key)),
             None => (
                 latency + transfer.bytes as f64 / topology.bottleneck(&path),
@@ -189,34 +185,18 @@ impl Transfers {
         hosts: &Hosts,
     ) {
         let Some(transfer) = self.all.get_mut(key) else { return };
-        let (Some(from), Some(fair)) = (transfer.from, self.fair.as_mut()) else { return };
+        let (Some(from), Some(flows)) = (transfer.from, &mut self.flows) else { return };
         let (path, _) = topology.path(hosts, from, transfer.to);
-        let flow = fair.add_flow(now, path, transfer.bytes as f64);
-        transfer.flow = Some(flow);
+        transfer.flow = Some(flows.start(now, path, transfer.bytes, key));
         transfer.event = None;
-        let index = flow.0 as usize;
-        if self.flows.len() <= index {
-            self.flows.resize(index + 1, None);
-        }
-        self.flows[index] = Some(key);
     }
 
     /// Updates the rates at the end of an instant, and reschedules the ends of the transfers that
     /// they affect.
     pub(super) fn update_rates(&mut self, queue: &mut EventQueue<OracleEvent>) {
-        let now = queue.now();
-        let Some(fair) = self.fair.as_mut().filter(|fair| fair.is_dirty()) else { return };
-        let mut changes = std::mem::take(&mut self.changes);
-        fair.update_rates(now, &mut changes);
-        for (flow, at) in changes.drain(..) {
-            let Some(key) = self.flows[flow.0 as usize] else { continue };
-            let Some(transfer) = self.all.get_mut(key) else { continue };
-            let event = queue.schedule(at, OracleEvent::TransferDone(key));
-            if let Some(old) = transfer.event.replace(event) {
-                queue.cancel(old);
-            }
+        if let Some(flows) = &mut self.flows {
+            flows.update(queue, OracleEvent::TransferDone);
         }
-        self.changes = changes;
     }
 
     /// Returns whether the source went down, so that the transfer neither moves nor waits for an
@@ -240,14 +220,10 @@ impl Transfers {
 
     /// Stops a transfer without removing it.
     pub(super) fn stop(&mut self, queue: &mut EventQueue<OracleEvent>, key: TransferKey) {
-        let now = queue.now();
         let Some(transfer) = self.all.get_mut(key) else { return };
-        if let Some(event) = transfer.event.take() {
-            queue.cancel(event);
-        }
-        if let (Some(flow), Some(fair)) = (transfer.flow.take(), self.fair.as_mut()) {
-            fair.remove_flow(now, flow);
-            self.flows[flow.0 as usize] = None;
+        queue.replace(&mut transfer.event, None);
+        if let (Some(flow), Some(flows)) = (transfer.flow.take(), &mut self.flows) {
+            flows.stop(queue, flow);
         }
         if let Some(from) = transfer.from.take() {
             let at = transfer.outgoing_at;

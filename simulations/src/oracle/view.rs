@@ -1,7 +1,7 @@
 //! State that a policy may see.
 
+use super::OracleSim;
 use super::lease::Stage;
-use super::state::OracleSim;
 use crate::kernel::SimTime;
 use crate::platform::HostId;
 use crate::workload::{Graph, ObjectId, ObjectOrigin, TaskId};
@@ -10,7 +10,7 @@ use crate::workload::{Graph, ObjectId, ObjectOrigin, TaskId};
 /// nothing that is drawn for later.
 ///
 /// A policy must not look at tasks that have not been revealed;
-/// [`Policy::on_tasks_revealed`](crate::policy::Policy::on_tasks_revealed) reveals them.
+/// [`Policy::on_tasks_revealed`](super::Policy::on_tasks_revealed) reveals them.
 #[derive(Clone, Copy)]
 pub struct View<'a>(pub(super) &'a OracleSim<'a>);
 
@@ -67,7 +67,7 @@ impl<'a> View<'a> {
 
     /// Returns the memory of a host that no lease occupies, in bytes.
     pub fn memory_free(&self, host: HostId) -> u64 {
-        self.0.host_states[host.index()].memory_free
+        self.0.host_states[host].memory_free
     }
 
     /// Returns the name of a host's group.
@@ -92,24 +92,24 @@ impl<'a> View<'a> {
 
     /// Returns whether a host is up.
     pub fn is_up(&self, host: HostId) -> bool {
-        self.0.host_states[host.index()].up
+        self.0.host_states[host].up
     }
 
     /// Returns true if a host is up, and its owner does not use it.
     pub fn is_available(&self, host: HostId) -> bool {
-        self.is_up(host) && !self.0.host_states[host.index()].owner_active
+        self.0.host_states[host].is_available()
     }
 
     /// Returns the number of further leases that a host accepts; 0 if it is down or its owner uses
     /// it.
     pub fn room(&self, host: HostId) -> u32 {
-        self.0.host_states[host.index()].free_leases()
+        self.0.host_states[host].free_leases()
     }
 
     /// Returns whether a host has room, cores and memory for a task. A batch job takes the cores
     /// that the host lacks from the fastest other hosts.
     pub fn fits(&self, host: HostId, task: TaskId) -> bool {
-        self.0.share(task, host).is_ok()
+        self.0.host_states.share(self.graph(), task, host).is_ok()
     }
 
     /// Returns the memory and the cores that a task needs.
@@ -130,7 +130,7 @@ impl<'a> View<'a> {
 
     /// Returns the number of cores without a lease on all hosts that accept leases.
     pub fn idle_cores(&self) -> u64 {
-        self.0.idle_cores
+        self.0.host_states.idle_cores
     }
 
     /// Returns the speed of the slowest host.
@@ -153,11 +153,7 @@ impl<'a> View<'a> {
     /// Returns the hosts with room: those with an idle core, then those that accept a first lease
     /// beyond their cores, and so on; each level starts with the fastest host.
     pub fn free_hosts(&self) -> impl Iterator<Item = HostId> + Clone + use<'a> {
-        let sim = self.0;
-        let hosts = sim.hosts.len() as u32;
-        let first = sim.free.first();
-        let places = std::iter::successors(first, |&place| sim.free.at_least(place + 1));
-        places.map(move |place| sim.hosts.at_rank(place % hosts))
+        self.0.host_states.free_hosts(&self.0.hosts)
     }
 
     /// Returns the estimated seconds until a host has a core for one more lease. Each core that
@@ -167,8 +163,7 @@ impl<'a> View<'a> {
             return 0.0;
         }
         let sim = self.0;
-        let leases =
-            sim.host_states[host.index()].leases.iter().filter_map(|&key| sim.leases.get(key));
+        let leases = sim.host_states[host].leases.iter().filter_map(|&key| sim.leases.get(key));
         let mut ends = vec![0.0_f64; self.cores(host) as usize];
         let mut busy = 0;
         let mut waiting = Vec::new();

@@ -53,6 +53,11 @@ impl Hosts {
         Self { speed, group, by_speed, rank }
     }
 
+    /// Returns all hosts, in the order of their numbers.
+    pub fn ids(&self) -> impl ExactSizeIterator<Item = HostId> + Clone + use<> {
+        (0..self.len() as u32).map(HostId)
+    }
+
     /// Returns the number of hosts.
     pub fn len(&self) -> usize {
         self.speed.len()

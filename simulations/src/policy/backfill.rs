@@ -11,10 +11,11 @@
 use std::collections::BTreeMap;
 
 use super::fit_queue::{FitQueue, QueueEnd};
-use super::{Estimates, Placement, Policy};
+use super::{Placement, Policy};
 use crate::kernel::{SimDuration, SimTime};
 use crate::oracle::View;
 use crate::platform::HostId;
+use crate::simulation::Estimates;
 use crate::workload::TaskId;
 
 /// Maximum number of tasks that are skipped because they fit on no single host.

@@ -5,12 +5,12 @@ use std::ops::Range;
 
 use super::Figure;
 use super::axis::Axis;
-use super::html::counted;
 use super::lanes::{Lanes, assign};
 use super::svg::{COLOURS, PAGE, Plot, Symbol};
 use super::units::Quantity::{Count, Seconds};
 use crate::kernel::SimTime;
 use crate::platform::{HostId, OutageKind, Platform};
+use crate::plural::counted;
 use crate::simulation::{History, Outcome, TaskRecord};
 use crate::workload::{Graph, TaskId};
 

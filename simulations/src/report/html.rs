@@ -22,11 +22,6 @@ pre { background: #f6f6f6; padding: 1em; overflow: auto } svg { max-width: 100%;
 figure { display: inline-block; vertical-align: top; margin: 1em 1em 0 0 } figcaption { max-width: 30em }\n\
 </style>\n";
 
-/// Formats a count with its noun: `1 seed`, `2 seeds`.
-pub(super) fn counted(number: usize, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
-}
-
 impl Page {
     /// Begins a page with its main result.
     pub(super) fn new(title: &str, answer: &str) -> Self {

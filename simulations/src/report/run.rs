@@ -1,13 +1,14 @@
 //! Report of one scenario under some seeds.
 
 use super::axis::Axis;
-use super::html::{Page, counted};
+use super::html::Page;
 use super::svg::{COLOURS, COLUMN, Plot};
 use super::units::Quantity::{Count, Seconds, Share};
 use super::units::precise;
 use super::{Figure, answer, gantt};
 use crate::config::Document;
 use crate::experiment::{Scenario, mean_interval};
+use crate::plural::counted;
 use crate::simulation::{Outcome, Summary, TaskRecord};
 use crate::workload::Graph;
 
@@ -116,7 +117,7 @@ impl RunReport<'_> {
         plot.area(&points, COLOURS[0]);
         let caption = format!(
             "The last execution of each task under the first seed, averaged over short periods. The platform has {}.",
-            counted(cores as usize, "core")
+            counted(cores, "core")
         );
         Figure { name: "cores", title: "Cores in use", caption, svg: plot.finish() }
     }

@@ -1,18 +1,17 @@
 //! The input and the output that both engines share, [`oracle`](crate::oracle) and [`mesh`](crate::mesh).
 
-mod bound;
-mod cutoff;
 mod error;
+mod estimate;
 mod history;
 pub(crate) mod memory;
+mod metrics;
 mod outcome;
 mod setup;
-mod slowdown;
 
-pub(crate) use cutoff::{Remainder, counted};
 pub use error::RunError;
+pub use estimate::Estimates;
 pub use history::{History, TransferRecord};
-pub(crate) use outcome::{FinalState, FullOutcome, Totals};
-pub use outcome::{Outcome, Quantiles, Summary, TaskRecord};
+pub(crate) use metrics::{FinalState, Remainder};
+pub(crate) use outcome::{FullOutcome, Totals};
+pub use outcome::{Outcome, Quantiles, Summary, TaskRecord, UserSummary};
 pub use setup::{DataModel, Setup};
-pub use slowdown::UserSummary;

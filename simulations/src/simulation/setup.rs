@@ -1,11 +1,10 @@
 //! Input of a simulation.
 
-use super::RunError;
 use super::memory::Reservation;
+use super::{Estimates, RunError};
 use crate::kernel::{Purpose, RandomStream, SimDuration, SimTime};
 use crate::network;
 use crate::platform::{HostId, Hosts, Platform};
-use crate::policy::Estimates;
 use crate::workload::{Graph, JobId, TaskId};
 
 /// Input of a simulation.
@@ -38,6 +37,15 @@ impl Setup<'_> {
         let groups = &self.platform.groups;
         let first: u32 = groups[..self.home].iter().map(|group| group.count).sum();
         HostId(first + self.graph.jobs()[job.index()].user % groups[self.home].count)
+    }
+
+    /// Returns for each host whether a user submits from it. The users of batch jobs have no host.
+    pub(crate) fn homes(&self, hosts: &Hosts) -> Vec<bool> {
+        let mut is_home = vec![false; hosts.len()];
+        for job in (0..self.graph.jobs().len() as u32).map(JobId) {
+            is_home[self.home(job).index()] = !self.graph.is_batch();
+        }
+        is_home
     }
 
     /// Returns the arrival of the first job.

@@ -157,6 +157,11 @@ impl Graph {
         &self.tasks
     }
 
+    /// Returns the numbers of all tasks, in topological order.
+    pub fn task_ids(&self) -> impl Iterator<Item = TaskId> + use<> {
+        (0..self.tasks.len() as u32).map(TaskId)
+    }
+
     /// Returns a task.
     pub fn task(&self, id: TaskId) -> &Task {
         &self.tasks[id.index()]
@@ -222,6 +227,14 @@ impl Graph {
     pub fn outputs(&self, task: TaskId) -> impl Iterator<Item = ObjectId> + use<> {
         let (from, to) = self.tasks[task.index()].outputs;
         (from..to).map(ObjectId)
+    }
+
+    /// Returns the tasks that make the inputs of a task, once for each such input.
+    pub fn makers(&self, task: TaskId) -> impl Iterator<Item = TaskId> {
+        self.inputs(task).iter().filter_map(|&input| match self.object(input).origin {
+            ObjectOrigin::Product(maker) => Some(maker),
+            ObjectOrigin::Source(_) | ObjectOrigin::Common => None,
+        })
     }
 
     /// Returns the tasks that read an object.
@@ -452,7 +465,7 @@ impl Builder {
             + 2 * size_of_val(&inputs.items[..]);
         if !self.overflow && bytes > self.checked_bytes + (16 << 20) {
             self.checked_bytes = bytes;
-            return crate::simulation::memory::has_room(bytes as u64);
+            return crate::memory::has_room(bytes as u64);
         }
         !self.overflow
     }

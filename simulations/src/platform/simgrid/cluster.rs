@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::fabric::{Fabric, Hop};
+use super::fabric::{Cluster, Fabric};
 use super::links::{FAT_PIPE, FULL_DUPLEX, SHARED, SPLIT, Sharing};
 use super::routing::{End, Kind};
 use super::units::Quantity;
@@ -10,54 +10,6 @@ use super::{Reader, choice};
 use crate::input::xml::Element;
 use crate::limits::HOSTS_MAX;
 use crate::platform::Link;
-
-/// Hosts of a `<cluster>` or a `<cabinet>`, and the links between them.
-#[derive(Debug)]
-pub(super) struct Cluster {
-    /// `None` if each host has one link to the middle of the cluster.
-    fabric: Option<Fabric>,
-    /// First link upwards, and downwards.
-    links: [u32; 2],
-    /// Link that limits all traffic of the first node. Those of the other nodes follow it.
-    limiters: Option<u32>,
-    backbone: Option<u32>,
-    /// True if the hosts reach each other through the backbone of the zone around them.
-    pub(super) is_cabinet: bool,
-    /// Texts before and after the number in the names of the hosts.
-    affixes: [String; 2],
-    radical: Vec<RangeInclusive<u32>>,
-    hosts: u32,
-}
-
-impl Cluster {
-    /// Returns the position of the host that has this name in SimGrid.
-    pub(super) fn rank_of(&self, name: &str) -> Option<u32> {
-        let [prefix, suffix] = &self.affixes;
-        let number: u32 = name.strip_circumfix(prefix, suffix)?.parse().ok()?;
-        let at = self.radical.iter().position(|range| range.contains(&number))?;
-        let before: u32 = self.radical[..at].iter().map(|it| it.end() - it.start() + 1).sum();
-        Some(before + (number - self.radical[at].start())).filter(|&rank| rank < self.hosts)
-    }
-
-    /// Visits the links between two hosts, and returns false if there is no route. `None` is the
-    /// router, which only a flat cluster has.
-    pub(super) fn route(&self, ends: [Option<u32>; 2], cross: &mut dyn FnMut(u32)) -> bool {
-        let Some(fabric) = &self.fabric else {
-            let own = |way: usize| {
-                let firsts = [self.links[way]].into_iter().chain(self.limiters);
-                firsts.filter_map(move |first| Some(first + ends[way]?))
-            };
-            own(0).chain(self.backbone).chain(own(1)).for_each(cross);
-            return true;
-        };
-        let [Some(from), Some(to)] = ends else { return false };
-        fabric.route(from, to, &mut |hop| match (hop, self.limiters) {
-            (Hop::Link(link, is_up), _) => cross(self.links[usize::from(!is_up)] + link),
-            (Hop::Node(node), Some(first)) => cross(first + node),
-            (Hop::Node(_), None) => {}
-        })
-    }
-}
 
 const KNOWN: [&str; 17] = [
     "id",

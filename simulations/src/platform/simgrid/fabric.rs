@@ -2,6 +2,56 @@
 //!
 //! Routes are computed from the numbers of the hosts, so that a cluster needs no table of routes.
 
+use std::ops::RangeInclusive;
+
+/// Hosts of a `<cluster>` or a `<cabinet>`, and the links between them.
+#[derive(Debug)]
+pub(super) struct Cluster {
+    /// `None` if each host has one link to the middle of the cluster.
+    pub(super) fabric: Option<Fabric>,
+    /// First link upwards, and downwards.
+    pub(super) links: [u32; 2],
+    /// Link that limits all traffic of the first node. Those of the other nodes follow it.
+    pub(super) limiters: Option<u32>,
+    pub(super) backbone: Option<u32>,
+    /// True if the hosts reach each other through the backbone of the zone around them.
+    pub(super) is_cabinet: bool,
+    /// Texts before and after the number in the names of the hosts.
+    pub(super) affixes: [String; 2],
+    pub(super) radical: Vec<RangeInclusive<u32>>,
+    pub(super) hosts: u32,
+}
+
+impl Cluster {
+    /// Returns the position of the host that has this name in SimGrid.
+    pub(super) fn rank_of(&self, name: &str) -> Option<u32> {
+        let [prefix, suffix] = &self.affixes;
+        let number: u32 = name.strip_circumfix(prefix, suffix)?.parse().ok()?;
+        let at = self.radical.iter().position(|range| range.contains(&number))?;
+        let before: u32 = self.radical[..at].iter().map(|it| it.end() - it.start() + 1).sum();
+        Some(before + (number - self.radical[at].start())).filter(|&rank| rank < self.hosts)
+    }
+
+    /// Visits the links between two hosts, and returns false if there is no route. `None` is the
+    /// router, which only a flat cluster has.
+    pub(super) fn route(&self, ends: [Option<u32>; 2], cross: &mut dyn FnMut(u32)) -> bool {
+        let Some(fabric) = &self.fabric else {
+            let own = |way: usize| {
+                let firsts = [self.links[way]].into_iter().chain(self.limiters);
+                firsts.filter_map(move |first| Some(first + ends[way]?))
+            };
+            own(0).chain(self.backbone).chain(own(1)).for_each(cross);
+            return true;
+        };
+        let [Some(from), Some(to)] = ends else { return false };
+        fabric.route(from, to, &mut |hop| match (hop, self.limiters) {
+            (Hop::Link(link, is_up), _) => cross(self.links[usize::from(!is_up)] + link),
+            (Hop::Node(node), Some(first)) => cross(first + node),
+            (Hop::Node(_), None) => {}
+        })
+    }
+}
+
 /// Way in which the hosts of a cluster are cabled.
 #[derive(Debug)]
 pub(super) enum Fabric {
@@ -41,7 +91,7 @@ pub(super) struct Dragonfly {
 
 /// Part of a route inside a cluster.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Hop {
+enum Hop {
     /// Link, numbered over all of [`Fabric::bundles`], and whether it is crossed upwards.
     Link(u32, bool),
     /// Host or switch, numbered up to [`Fabric::nodes`].
@@ -133,7 +183,7 @@ impl Fabric {
 
     /// Visits the route between two different hosts, and returns false if there is none. The numbers
     /// of links and of nodes must fit into 32 bits.
-    pub(super) fn route(&self, from: u32, to: u32, visit: &mut dyn FnMut(Hop)) -> bool {
+    fn route(&self, from: u32, to: u32, visit: &mut dyn FnMut(Hop)) -> bool {
         visit(Hop::Node(from));
         match self {
             Self::Torus(sizes) => around_torus(sizes, from, to, visit),

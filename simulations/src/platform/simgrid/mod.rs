@@ -16,8 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 pub use model::SimGrid;
-pub(crate) use model::{RoutedLink, Tcp};
-pub(crate) use routing::Routes;
+pub(crate) use model::Tcp;
+pub(crate) use routing::{RoutedLink, Routes};
 
 use routing::{End, Kind, Point, Routing, Zone};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Routes;
 use crate::config::{ConfigError, Section, Unit};
-use crate::platform::{Link, Profile};
+use crate::platform::Profile;
 
 /// Parts of a platform that follow SimGrid's models.
 #[derive(Clone, Debug, Default)]
@@ -15,14 +15,6 @@ pub struct SimGrid {
     pub(crate) tcp: Option<Tcp>,
     /// Share of their speed that the hosts of each group have over time; empty without a file.
     pub(crate) speeds: Vec<Option<Arc<Profile>>>,
-}
-
-/// Link in one direction, or in both if they share its bandwidth.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct RoutedLink {
-    pub(crate) link: Link,
-    /// False if each transfer may use the whole bandwidth.
-    pub(crate) is_shared: bool,
 }
 
 /// Flow model of TCP, in which a transfer's share of a link is inversely proportional to its

@@ -8,14 +8,22 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::RoutedLink;
-use super::cluster::Cluster;
+use super::fabric::Cluster;
 use crate::limits::HOPS_MAX;
+use crate::platform::Link;
 
 /// Maximum number of steps in the shortest routes that are kept. They take 64 MB.
 const KEPT_STEPS_MAX: usize = 8_000_000;
 /// Number of pairs of groups whose routes are examined for warnings.
 const EXAMINED_PAIRS: usize = 1_000_000;
+
+/// Link in one direction, or in both if they share its bandwidth.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RoutedLink {
+    pub(crate) link: Link,
+    /// False if each transfer may use the whole bandwidth.
+    pub(crate) is_shared: bool,
+}
 
 /// Links of a platform file, and the zones through which transfers reach them.
 #[derive(Debug, Default)]

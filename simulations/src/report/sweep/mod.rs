@@ -3,10 +3,11 @@
 mod plots;
 
 use super::Figure;
-use super::html::{Page, counted};
+use super::html::Page;
 use super::units::Quantity;
 use crate::config::Document;
 use crate::experiment::{Interval, Scenario, mean_interval};
+use crate::plural::counted;
 
 /// Maximum number of rows in the table.
 const ROWS_MAX: usize = 1_000;

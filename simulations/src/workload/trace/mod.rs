@@ -19,7 +19,7 @@ use std::path::Path;
 
 use super::{Builder, ObjectId, Spec};
 use crate::config::{ConfigError, Section};
-use crate::simulation::counted;
+use crate::plural::counted;
 
 pub use members::{RecordedMember, RecordedMesh};
 use objects::InputGroup;
@@ -108,9 +108,7 @@ impl RecordedBuild {
             (self.wide, "run", "on several cores: simulated on one"),
         ];
         let found = facts.into_iter().filter(|(count, ..)| *count > 0);
-        let notes = found.map(|(count, noun, rest)| {
-            format!("{} {rest}", counted(count, noun, &format!("{noun}s")))
-        });
+        let notes = found.map(|(count, noun, rest)| format!("{} {rest}", counted(count, noun)));
         let trees = "contents of trees: not recorded; directories count as empty";
         notes.chain((!self.has_trees).then(|| trees.to_owned())).collect()
     }

@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use super::Setup;
 use crate::platform::{HostId, Hosts};
+use crate::simulation::Setup;
 use crate::workload::TaskId;
 
 /// Capacity of the hosts on which at least one task fits.

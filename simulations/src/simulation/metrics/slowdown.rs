@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use super::{FinalState, TaskRecord};
+use super::FinalState;
+use crate::simulation::{TaskRecord, UserSummary};
 use crate::workload::{JobId, TaskId};
 
 /// Shortest run time in the bounded slowdown, in seconds. Feitelson's threshold keeps very short
@@ -31,27 +32,6 @@ impl JobTimes {
     pub(super) fn bounded_slowdown(&self) -> f64 {
         (self.response_s / self.run_s.max(RUN_MIN_S)).max(1.0)
     }
-}
-
-/// Results of the jobs that one user has in one workload. Times and slowdowns cover those that are done, and are NaN if
-/// there are none.
-#[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
-pub struct UserSummary {
-    /// Number of the user.
-    pub user: u32,
-    /// Position of the workload in the mix.
-    pub(crate) part: u32,
-    /// Number of jobs.
-    pub jobs: u64,
-    /// Number of jobs that were not done at the horizon.
-    pub unfinished_jobs: u64,
-    /// Mean time from the arrival of a job to its end, in seconds.
-    pub response_mean_s: f64,
-    /// Mean of the [slowdowns](super::Summary::slowdown).
-    pub slowdown_mean: f64,
-    /// Highest slowdown.
-    pub slowdown_max: f64,
 }
 
 fn mean(values: impl Iterator<Item = f64>) -> f64 {

@@ -1,10 +1,12 @@
 //! Scenarios.
 
+mod warnings;
+
 use mesh_protocol::sched::placement::PlacementName;
 use mesh_protocol::sched::policy_name::{PolicyNames, allowed};
 use mesh_protocol::sched::speculation::SpeculationName;
 
-use super::warnings::{ignored_by_edges, unsteady_starts, unused_settings};
+use self::warnings::{ignored_by_edges, unsteady_starts, unused_settings};
 use crate::config::{ConfigError, Document, Section, Unit};
 use crate::kernel::{SimDuration, SimTime};
 use crate::limits::AHEAD_MAX;
@@ -12,9 +14,9 @@ use crate::mesh::{self, ClaimProtocol, Options, ProtocolPolicies, TaskKind};
 use crate::network::Model;
 use crate::oracle::{self, TransferStart};
 use crate::platform::{HostGroup, Platform};
-use crate::policy::{Estimates, PROBES_MAX, Policy, PolicyChoice};
+use crate::policy::{PROBES_MAX, Policy, PolicyChoice};
 use crate::provenance::{self, InputFile};
-use crate::simulation::{DataModel, FullOutcome, Outcome, RunError, Setup};
+use crate::simulation::{DataModel, Estimates, FullOutcome, Outcome, RunError, Setup};
 use crate::workload::{Graph, TooLarge, Workload};
 
 /// Validated scenario file.
@@ -37,15 +39,15 @@ pub struct Scenario {
     /// Files that the scenario names, directly or through other files.
     pub inputs: Vec<InputFile>,
     /// Policies of the mesh engine; `None` selects the oracle engine.
-    pub(super) protocol: Option<(ProtocolPolicies, Options)>,
-    pub(super) task_kind: TaskKind,
+    protocol: Option<(ProtocolPolicies, Options)>,
+    task_kind: TaskKind,
     knowledge: mesh::Knowledge,
     estimates: Estimates,
-    pub(super) network: Model,
-    pub(super) data: DataModel,
-    pub(super) ahead: u32,
-    pub(super) transfers: TransferStart,
-    pub(super) home: usize,
+    network: Model,
+    data: DataModel,
+    ahead: u32,
+    transfers: TransferStart,
+    home: usize,
     horizon: SimTime,
 }
 
