@@ -72,7 +72,7 @@ pub(crate) use overview::OVERVIEW;
 pub(crate) use owner::{Cap, GuestPriority, OwnerArgs, PauseArgs, parse_disk_cap, parse_rate_cap};
 pub(crate) use pool::PoolArgs;
 pub(crate) use put::PutArgs;
-pub(crate) use reach::{ANNOUNCED, CIRCUITS, RELAYED_MEMBERS, ReachArgs, RelayRate};
+pub(crate) use reach::{ANNOUNCED, CIRCUITS, RELAYED_MEMBERS, ReachArgs, parse_relay_cap};
 pub(crate) use revoke::RevokeArgs;
 pub(crate) use run::{RunArgs, SandboxArgs};
 pub(crate) use send::{VariableArgs, WithheldArgs};

@@ -8,13 +8,12 @@ use std::time::{Duration, Instant};
 
 use mesh_frontend::Inode;
 use mesh_protocol::name::Digest;
-use mesh_store::files;
 use mesh_supervisor::CallService;
 
 use crate::config::{BuildFlags, BuildSettings, CALL_VARIABLES, Config};
 use crate::environment::TICKET_VARIABLE;
 use crate::error::CliError;
-use crate::{exit, home};
+use crate::{exit, home, programs};
 
 /// Directory of the services' sockets in the home.
 const DIRECTORY: &str = "calls";
@@ -82,7 +81,7 @@ fn socket_of(home: &Path, root: &Path, send_settings: &str) -> PathBuf {
 /// Starts a service, and waits until it accepts calls.
 pub(crate) fn start(root: &Path, socket: &Path) -> Result<(), CliError> {
     const PAUSE: Duration = Duration::from_millis(5);
-    let own = std::env::current_exe().map_err(CliError::io("/proc/self/exe"))?;
+    let own = programs::own()?;
     let mut service = Command::new(&own);
     service.arg0("mesh").arg(SERVE).arg(root).current_dir("/").process_group(0);
     service.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -104,11 +103,7 @@ pub(crate) fn start(root: &Path, socket: &Path) -> Result<(), CliError> {
 /// serves the project already.
 pub(crate) fn claim(root: &Path) -> Result<Option<(CallService, std::fs::File)>, CliError> {
     let home = home::directory()?;
-    let directory = home.join(DIRECTORY);
-    files::create_private_directory(&directory).map_err(CliError::io(&directory))?;
     let socket = socket_of(&home, root, &send_settings(root)?);
-    let path = socket.with_extension("lock");
-    let lock = files::open_lock(&path).map_err(CliError::io(&path))?;
-    let locked = rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive);
-    Ok(locked.is_ok().then_some((CallService { socket, idle: IDLE }, lock)))
+    let lock = home::open_lock(&socket.with_extension("lock"))?;
+    Ok(lock.try_lock().is_ok().then_some((CallService { socket, idle: IDLE }, lock)))
 }

@@ -16,11 +16,11 @@ use tempfile::TempDir;
 
 use crate::args::{Command, PoolArgs, WorkArgs};
 use crate::commands::actions::bazel;
-use crate::config::{BuildFlags, BuildSettings, Config};
-use crate::environment::TICKET_VARIABLE;
+use crate::config::{BuildFlags, BuildSettings};
+use crate::environment::{self, TICKET_VARIABLE};
 use crate::error::CliError;
 use crate::views::closing;
-use crate::{exit, home, stderr};
+use crate::{exit, home, programs, stderr};
 
 /// Use that work makes of sockets with a path.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -67,9 +67,9 @@ impl Confinement {
     }
 
     fn announce(&self, flags: BuildFlags, loss: &str) -> Result<(), CliError> {
-        let settings = BuildSettings::of(&Config::of_project()?, flags);
+        let settings = BuildSettings::here(flags)?;
         if !settings.quiet.value {
-            stderr::write_line(format_args!("mesh: running {loss}; to use them, {self}"));
+            stderr::note!("running {loss}; to use them, {self}");
         }
         Ok(())
     }
@@ -87,7 +87,7 @@ impl fmt::Display for Confinement {
 pub(crate) fn adapt(command: &mut Command, start: &Path) -> Result<Option<TempDir>, CliError> {
     let Some((sockets, flags)) = needs_of(command) else { return Ok(None) };
     let Some(confinement) = Confinement::find(sockets) else { return Ok(None) };
-    if std::env::var_os(TICKET_VARIABLE).is_some_and(|it| !it.is_empty()) {
+    if environment::is_set(TICKET_VARIABLE) {
         // No node can use the ticket here, and the user's command must not get it.
         let mut again = std::process::Command::new("/proc/self/exe");
         again.arg0("mesh").args(std::env::args_os().skip(1)).env_remove(TICKET_VARIABLE);
@@ -119,9 +119,7 @@ pub(crate) fn adapt(command: &mut Command, start: &Path) -> Result<Option<TempDi
     if let Some((program, arguments)) = sole_task(command) {
         drop(place);
         let error = std::process::Command::new(&program).args(arguments).exec();
-        let is_missing = error.kind() == ErrorKind::NotFound;
-        let code = if is_missing { exit::NO_COMMAND } else { exit::NOT_EXECUTABLE };
-        return Err(CliError::new(code, format_args!("{}: {error}", program.display())));
+        return Err(programs::not_started(&program, &error));
     }
     if sockets == Sockets::Client && place.as_ref().is_none_or(|it| forbids_moves(it.path())) {
         let text = "this command needs a temporary directory in which it may create and move files";

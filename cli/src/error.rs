@@ -81,21 +81,21 @@ impl CliError {
         self.code
     }
 
-    /// Returns the message.
-    pub(crate) fn text(&self) -> &str {
-        &self.text
-    }
-
     /// Writes the message and the hint to standard error.
     pub(crate) fn print(&self) {
         if self.code == exit::SUCCESS {
             return;
         }
-        stderr::write_line(format_args!("mesh: {}", self.text));
+        stderr::note!("{}", self.text);
         if let Some(hint) = &self.hint {
-            stderr::write_line(format_args!("hint: {hint}"));
+            stderr::hint!("{hint}");
         }
     }
+}
+
+/// Turns an error of this kind into success.
+pub(crate) fn tolerating(kind: io::ErrorKind, result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == kind { Ok(()) } else { Err(error) })
 }
 
 /// Formats an error and its chain of causes on one line.
@@ -138,11 +138,7 @@ impl From<StoreError> for CliError {
             }
             StoreError::Io { .. } => (exit::IO, None),
         };
-        let plain = Self::new(code, chain(&error));
-        match hint {
-            Some(hint) => plain.hint(hint),
-            None => plain,
-        }
+        Self { hint: hint.map(str::to_owned), ..Self::new(code, chain(&error)) }
     }
 }
 
@@ -223,12 +219,10 @@ impl From<AskError> for CliError {
 
 impl From<ServeError> for CliError {
     fn from(error: ServeError) -> Self {
-        let plain = |code| Self::new(code, &error);
-        match &error {
-            ServeError::Membership(_) => match error {
-                ServeError::Membership(error) => error.into(),
-                other => Self::new(exit::INTERNAL, other),
-            },
+        let text = error.to_string();
+        let plain = |code| Self::new(code, &text);
+        match error {
+            ServeError::Membership(error) => error.into(),
             ServeError::Running => plain(exit::FOUND_WRONG)
                 .hint("`mesh status` shows it; to start it with other options, run `mesh stop` first"),
             ServeError::NoMember => plain(exit::NOT_FOUND)
@@ -238,7 +232,7 @@ impl From<ServeError> for CliError {
             }
             ServeError::Version(_) => plain(exit::UNAVAILABLE).hint(concat!("this is mesh ", env!("CARGO_PKG_VERSION"))),
             ServeError::Unreachable(_) => plain(exit::UNAVAILABLE).hint("that node must be running; `mesh invite --address` writes another address into a ticket"),
-            ServeError::Unsaved(unsaved) if unsaved.is_full => Self::full(&error),
+            ServeError::Unsaved(unsaved) if unsaved.is_full => Self::full(text),
             ServeError::Unsaved(_) => plain(exit::IO),
             ServeError::Start(NodeError::Network(StartError::Address { .. })) => plain(exit::UNAVAILABLE)
                 .hint("write an IP address and a port, such as 0.0.0.0:6374 or [::]:6374"),
@@ -246,13 +240,10 @@ impl From<ServeError> for CliError {
                 plain(exit::UNAVAILABLE).hint("use another port: --listen 0.0.0.0:PORT; the address must be one of this machine")
             }
             ServeError::Start(_) => plain(exit::UNAVAILABLE).hint("`mesh doctor` shows the cause"),
-            ServeError::Store(_) => match error {
-                ServeError::Store(error) => error.into(),
-                other => Self::new(exit::INTERNAL, other),
-            },
+            ServeError::Store(error) => error.into(),
             ServeError::Metrics { .. } => plain(exit::UNAVAILABLE)
                 .hint("use another port: --metrics 127.0.0.1:PORT; 0 selects a free one"),
-            ServeError::Io { source, .. } => Self::refused(source, &error),
+            ServeError::Io { source, .. } => Self::refused(&source, text),
         }
     }
 }

@@ -11,18 +11,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::relocation::Relocation;
 use mesh_store::files;
 use mesh_supervisor::FinishedStep;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
-use crate::home;
 use crate::record::summary::{LocalCall, Summary, WatchedCall};
+use crate::{environment, home, json};
 
 const DIRECTORY: &str = "history";
 
@@ -83,13 +81,17 @@ impl History {
 
     /// Returns the history of the project with this root.
     pub(crate) fn of_project(root: &Path) -> Result<Self, CliError> {
-        Ok(read(&place(&home::directory()?.join(DIRECTORY), root)))
+        Ok(json::read(&place(root)?, FILE_BYTES))
     }
 
     /// Returns the histories of the latest projects. A build may read and write files outside of its root.
     pub(crate) fn recent() -> Result<impl Iterator<Item = Self>, CliError> {
         let known = by_age(&home::directory()?.join(DIRECTORY)).unwrap_or_default();
-        Ok(known.into_iter().rev().take(PROJECTS_SEARCHED).map(|path| read(&path)))
+        Ok(known
+            .into_iter()
+            .rev()
+            .take(PROJECTS_SEARCHED)
+            .map(|path| json::read(&path, FILE_BYTES)))
     }
 
     /// Returns each file with the step that has made it, before other steps edited it.
@@ -192,7 +194,7 @@ fn role(file: &Path, name: &str) -> PathBuf {
 
 /// Returns true if a build has run in the project with this root.
 pub(crate) fn exists(root: &Path) -> bool {
-    home::directory().is_ok_and(|home| place(&home.join(DIRECTORY), root).exists())
+    place(root).is_ok_and(|path| path.exists())
 }
 
 /// Returns the root of the innermost project that contains this file, and in which a build has run.
@@ -200,23 +202,22 @@ pub(crate) fn root_of(file: &Path) -> Option<&Path> {
     file.ancestors().skip(1).find(|root| exists(root))
 }
 
-fn place(directory: &Path, root: &Path) -> PathBuf {
+fn place(root: &Path) -> Result<PathBuf, CliError> {
     let name = Digest::of(root.as_os_str().as_encoded_bytes()).hex();
-    directory.join(name)
+    Ok(home::directory()?.join(DIRECTORY).join(name))
 }
 
 /// Returns the thunks that builds have left for later in the projects of these files, as far as they can be relocated.
 pub(crate) fn relocatable(
     files: &[PathBuf],
 ) -> Result<Vec<(ThunkName, Arc<Relocation>)>, CliError> {
-    let directory = home::directory()?.join(DIRECTORY);
     let roots: BTreeSet<&Path> = files.iter().flat_map(|file| file.ancestors().skip(1)).collect();
     let mut thunks = Vec::new();
     for root in roots {
         let relocation = root.to_str().and_then(|root| Relocation::of(root.parse().ok()?));
         let Some(relocation) = relocation else { continue };
         let kinds = [relocation.clone(), relocation.accepting_in_objects()].map(Arc::new);
-        let known = read::<History>(&place(&directory, root)).relocatable.into_iter();
+        let known = History::of_project(root)?.relocatable.into_iter();
         thunks.extend(
             known.map(|(thunk, accepts)| (thunk, Arc::clone(&kinds[usize::from(accepts)]))),
         );
@@ -235,29 +236,19 @@ pub(crate) fn record(
     if steps.is_empty() && local.is_empty() && watched_calls.is_empty() {
         return Ok(Vec::new());
     }
-    let path = place(&home::directory()?.join(DIRECTORY), root);
-    let mut history: History = read(&path);
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
+    let mut history = History::of_project(root)?;
     // Some results are found only after the call: at other members, or when the inputs exist.
     steps.iter_mut().for_each(|step| step.reused |= reused_thunks.contains(&step.thunk));
-    let causes = history.add(steps, summary, now);
+    let causes = history.add(steps, summary, environment::now().as_secs());
     history.add_watched(watched_calls);
-    write(&path, &history).map(|()| causes)
+    write(&place(root)?, &history).map(|()| causes)
 }
 
-/// Reads a file about earlier runs. A missing or damaged one counts as empty.
-fn read<T: Default + DeserializeOwned>(path: &Path) -> T {
-    let bytes = files::read(path, FILE_BYTES).unwrap_or_default();
-    serde_json::from_slice(&bytes).unwrap_or_default()
-}
-
-/// Replaces such a file, and keeps at most [`PROJECTS_MAX`] in its directory.
-fn write(path: &Path, content: &impl Serialize) -> Result<(), CliError> {
+/// Replaces the file of a project, and keeps at most [`PROJECTS_MAX`] in its directory.
+fn write(path: &Path, history: &History) -> Result<(), CliError> {
     let directory = path.parent().unwrap_or(path);
     files::create_private_directory(directory).map_err(CliError::io(directory))?;
-    let fresh = directory.join(format!(".{}", std::process::id()));
-    let json = serde_json::to_vec(content).unwrap_or_default();
-    fs::write(&fresh, json).and_then(|()| fs::rename(&fresh, path)).map_err(CliError::io(path))?;
+    json::write(path, history).map_err(CliError::io(path))?;
     // Another process may be doing the same.
     let _ = remove_oldest(directory);
     Ok(())

@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use mesh_store::files;
 
 use crate::error::CliError;
-use crate::exit;
+use crate::{environment, exit};
 
 /// Directory that replaces the home while commands run plainly.
 pub(crate) static SUBSTITUTE: OnceLock<PathBuf> = OnceLock::new();
@@ -82,5 +82,12 @@ fn xdg(
 }
 
 fn variable(name: &str) -> Option<PathBuf> {
-    std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
+    environment::variable(name).map(PathBuf::from)
+}
+
+/// Opens a lock file in a directory of the home, and creates both if necessary.
+pub(crate) fn open_lock(path: &Path) -> Result<std::fs::File, CliError> {
+    let directory = path.parent().unwrap_or(path);
+    files::create_private_directory(directory).map_err(CliError::io(directory))?;
+    files::open_lock(path).map_err(CliError::io(path))
 }

@@ -4,8 +4,8 @@
 //!
 //! | modules | job |
 //! |---|---|
-//! | `exit`, `text`, `logging`, `stderr`, `error`, `output` | messages, errors and data for the user |
-//! | `environment`, `programs`, `home` | the surroundings of the process |
+//! | `exit`, `environment`, `text`, `logging`, `stderr`, `error` | messages and errors |
+//! | `output`, `json`, `programs`, `home` | streams, files and programs |
 //! | `args`, `config`, `hints` | what the user has asked for |
 //! | `store`, `node`, `call_service` | the cache, and the other processes of this machine |
 //! | `record`, `history`, `views`, `ui` | the events of a session, folded once, and all that shows them |
@@ -22,6 +22,7 @@ mod exit;
 mod hints;
 mod history;
 mod home;
+mod json;
 mod logging;
 mod node;
 mod output;
@@ -56,8 +57,9 @@ fn main() -> std::process::ExitCode {
         return code;
     }
     privacy::read_settings_with(config::restrictions::read);
-    if let Some(code) = tool_call::run_if_asked() {
-        return code.into();
+    if let Some(error) = tool_call::run_if_asked() {
+        error.print();
+        return error.code().into();
     }
     mesh_supervisor::unmask_tools();
     let words = words();
@@ -125,7 +127,7 @@ fn run(mut args: Args) -> Result<u8, CliError> {
 
 fn print_hint(hint: Option<String>) {
     if let Some(hint) = hint {
-        stderr::write_line(format_args!("hint: {hint}"));
+        stderr::hint!("{hint}");
     }
 }
 

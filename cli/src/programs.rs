@@ -1,10 +1,14 @@
-//! Finds programs in `PATH`.
+//! Finds programs, and reports those that do not start.
 
 use std::ffi::{OsStr, OsString};
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use mesh_frontend::Inode;
+
+use crate::error::CliError;
+use crate::exit;
 
 /// Returns true if this path leads to mesh itself.
 fn is_mesh(path: &Path) -> bool {
@@ -32,9 +36,33 @@ pub(crate) fn real_tool(tool: &OsStr, path: &OsStr) -> Option<PathBuf> {
     if tool.as_bytes().contains(&b'/') && !is_mesh(given) {
         return Some(given.to_owned());
     }
-    let name = given.file_name()?;
-    let candidates = std::env::split_paths(path).map(|directory| directory.join(name));
-    candidates.into_iter().find(|candidate| {
-        std::fs::metadata(candidate).is_ok_and(|found| mesh_frontend::is_executable(&found))
-    })
+    search(given.file_name()?, path)
+}
+
+/// Returns true if a word is the path of a program, or its name in `PATH`.
+pub(crate) fn exists(word: &OsStr) -> bool {
+    match word.as_bytes().contains(&b'/') {
+        true => is_executable(word.as_ref()),
+        false => search(word, &std::env::var_os("PATH").unwrap_or_default()).is_some(),
+    }
+}
+
+fn search(name: &OsStr, path: &OsStr) -> Option<PathBuf> {
+    std::env::split_paths(path).map(|directory| directory.join(name)).find(|it| is_executable(it))
+}
+
+fn is_executable(path: &Path) -> bool {
+    path.metadata().is_ok_and(|found| mesh_frontend::is_executable(&found))
+}
+
+/// Returns the path of this program.
+pub(crate) fn own() -> Result<PathBuf, CliError> {
+    std::env::current_exe().map_err(CliError::io("/proc/self/exe"))
+}
+
+/// Converts the error of starting a program of the user, with the exit code of a shell.
+pub(crate) fn not_started(program: &OsStr, error: &io::Error) -> CliError {
+    let is_missing = error.kind() == io::ErrorKind::NotFound;
+    let code = if is_missing { exit::NO_COMMAND } else { exit::NOT_EXECUTABLE };
+    CliError::new(code, format_args!("{}: {error}", program.display()))
 }

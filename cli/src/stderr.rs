@@ -18,3 +18,16 @@ pub(crate) fn write_line(line: impl Display) {
 pub(crate) fn write(text: impl Display) {
     let _ = io::stderr().write_all(text.to_string().as_bytes());
 }
+
+/// Writes a message of mesh itself, with the arguments of [`format!`].
+macro_rules! note {
+    ($($text:tt)*) => { $crate::stderr::write_line(format_args!("mesh: {}", format_args!($($text)*))) };
+}
+
+/// Writes what the user can do next, with the arguments of [`format!`].
+macro_rules! hint {
+    ($($text:tt)*) => { $crate::stderr::write_line(format_args!("hint: {}", format_args!($($text)*))) };
+}
+
+pub(crate) use hint;
+pub(crate) use note;

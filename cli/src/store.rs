@@ -1,5 +1,8 @@
-//! Opens the user's store with its settings.
+//! Opens the user's store with its settings, and stores streams in it.
 
+use std::io::{self, Read};
+
+use mesh_protocol::name::ValueName;
 use mesh_store::{Store, StoreOptions, files};
 
 use crate::config::{self, Config};
@@ -29,7 +32,20 @@ pub(crate) fn open_store() -> Result<Store, CliError> {
     let store = Store::open(options)?;
     store.trust().accept_unconfirmed_if(|| config::audience().accepts_unconfirmed());
     if let Some(notice) = store.notice() {
-        stderr::write_line(format_args!("mesh: {notice}"));
+        stderr::note!("{notice}");
     }
     Ok(store)
+}
+
+/// Stores a stream of any length. The inner error is a defect of its content, such as a damaged archive.
+pub(crate) fn put_stream(
+    store: &Store,
+    content: &mut dyn Read,
+) -> Result<io::Result<ValueName>, CliError> {
+    let mut file = tempfile::tempfile_in(store.root()).map_err(CliError::io(store.root()))?;
+    match io::copy(content, &mut file) {
+        Ok(_) => Ok(Ok(ValueName(store.put_file(&file)?))),
+        Err(error) if error.raw_os_error().is_some() => Err(CliError::io(store.root())(error)),
+        Err(defect) => Ok(Err(defect)),
+    }
 }

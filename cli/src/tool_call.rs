@@ -22,7 +22,7 @@ use crate::config::{BuildFlags, is_remote_only};
 use crate::confinement::{Confinement, Sockets};
 use crate::error::CliError;
 use crate::node::members::warning_without_workers;
-use crate::{call_service, exit, home, programs, stderr};
+use crate::{call_service, environment, exit, home, programs, stderr};
 
 /// Variable that makes calls run the tools themselves.
 const DISABLE: &str = "MESH_DISABLE";
@@ -30,9 +30,9 @@ const DISABLE: &str = "MESH_DISABLE";
 /// Variable that a GCC driver sets for the programs that it runs.
 const GCC_VARIABLE: &str = "COLLECT_GCC";
 
-/// Runs a tool if this process was called as one, or with the name of one as its first argument. Returns the exit
-/// code if the tool cannot be executed.
-pub(crate) fn run_if_asked() -> Option<u8> {
+/// Runs a tool if this process was called as one, or with the name of one as its first argument. Returns the
+/// error if the tool cannot be executed.
+pub(crate) fn run_if_asked() -> Option<CliError> {
     let mut words = std::env::args_os();
     let called = words.next().unwrap_or_default();
     let mut next = || words.next();
@@ -44,14 +44,13 @@ pub(crate) fn run_if_asked() -> Option<u8> {
         return None;
     }
     if let Err(error) = job_home::enter() {
-        error.print();
-        return Some(error.code());
+        return Some(error);
     }
     if let Some(Err(error)) = directory.as_ref().map(std::env::set_current_dir) {
-        stderr::write_line(format_args!("mesh: {}: {error}", directory?.display()));
-        return Some(exit::NOT_FOUND);
+        let text = format!("{}: {error}", directory?.display());
+        return Some(CliError::new(exit::NOT_FOUND, text));
     }
-    let is_off = std::env::var_os(DISABLE).is_some_and(|value| !value.is_empty());
+    let is_off = environment::is_set(DISABLE);
     // A build under mesh interposes the tool itself, and a compiler starts its parts itself.
     let is_part =
         [SOCKET_VARIABLE, GCC_VARIABLE].iter().any(|name| std::env::var_os(name).is_some());
@@ -78,10 +77,7 @@ pub(crate) fn run_if_asked() -> Option<u8> {
             command
         }
     };
-    let error = command.args(words).env("PATH", path).exec();
-    stderr::write_line(format_args!("mesh: {}: {error}", tool.display()));
-    let is_missing = error.kind() == std::io::ErrorKind::NotFound;
-    Some(if is_missing { exit::NO_COMMAND } else { exit::NOT_EXECUTABLE })
+    Some(programs::not_started(&tool, &command.args(words).env("PATH", path).exec()))
 }
 
 /// Passes the restrictions of a call that no service answers to its outputs.
@@ -130,7 +126,7 @@ fn service(tool: &OsStr) -> Result<(PathBuf, PathBuf), CliError> {
     let (root, socket) = call_service::place(&home, &start)?;
     if UnixStream::connect(&socket).is_err() {
         if let Some(warning) = is_remote_only().then(warning_without_workers).flatten() {
-            stderr::write_line(format_args!("mesh: {warning}"));
+            stderr::note!("{warning}");
         }
         // The service has its own share of the node before it answers.
         let _visit = Visit::begin_for_calls(&start);

@@ -1,7 +1,5 @@
 //! Arguments of `mesh join` with which an owner limits the guests of the machine, and those of `mesh pause`.
 
-use std::fmt;
-
 use clap::{Args, ValueEnum};
 use mesh_protocol::time::Span;
 use mesh_protocol::typed::hours::Hours;
@@ -72,24 +70,23 @@ impl GuestPriority {
     pub(crate) const ALL: [(&str, Self); 2] = [("idle", Self::Idle), ("normal", Self::Normal)];
 }
 
-impl fmt::Display for GuestPriority {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Self::ALL.iter().filter(|(_, it)| it == self).try_for_each(|(name, _)| f.write_str(name))
-    }
-}
-
 /// Limit in bytes, or in bytes per second; `None` if there is none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Cap(pub(crate) Option<u64>);
 
-/// Parses `unlimited` or a rate.
-pub(crate) fn parse_rate_cap(text: &str) -> Result<Cap, UnitError> {
-    match (text != "unlimited").then(|| units::bytes_per_second(text)).transpose()? {
-        Some(rate) if rate < RATE_MIN => {
-            Err(UnitError::Meaning("a node needs at least 1 Mbit/s".to_owned()))
+impl Cap {
+    /// Parses `unlimited` or a rate. `refusal` is the error for one below `least`.
+    pub(super) fn of_rate(text: &str, least: f64, refusal: &str) -> Result<Self, UnitError> {
+        match (text != "unlimited").then(|| units::bytes_per_second(text)).transpose()? {
+            Some(rate) if rate < least => Err(UnitError::Meaning(refusal.to_owned())),
+            rate => Ok(Self(rate.map(|rate| rate as u64))),
         }
-        rate => Ok(Cap(rate.map(|rate| rate as u64))),
     }
+}
+
+/// Parses `unlimited` or the rate of a node.
+pub(crate) fn parse_rate_cap(text: &str) -> Result<Cap, UnitError> {
+    Cap::of_rate(text, RATE_MIN, "a node needs at least 1 Mbit/s")
 }
 
 /// Parses `unlimited` or a size.

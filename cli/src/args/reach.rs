@@ -1,14 +1,13 @@
 //! Arguments of `mesh join` for the addresses that a node announces, and for its work as a relay.
 
-use std::fmt;
 use std::ops::RangeInclusive;
-use std::str::FromStr;
 
 use clap::Args;
 use mesh_node::net::swarm::can_announce;
 use mesh_protocol::limits;
-use mesh_protocol::typed::units::{self, UnitError};
+use mesh_protocol::typed::units::UnitError;
 
+use super::owner::Cap;
 use super::values::{ADDRESS_FORMS, multiaddress};
 
 /// Maximum number of announced addresses. Circuits need the other places in a roster.
@@ -39,8 +38,8 @@ pub(crate) struct ReachArgs {
     #[arg(long, value_name = "N", value_parser = up_to(*CIRCUITS.end()))]
     pub(crate) relay_circuits: Option<u32>,
     /// Maximum rate of all forwarded traffic, such as 20Mbit/s [default: unlimited]
-    #[arg(long, value_name = "RATE")]
-    pub(crate) relay_rate: Option<RelayRate>,
+    #[arg(long, value_name = "RATE", value_parser = parse_relay_cap)]
+    pub(crate) relay_rate: Option<Cap>,
 }
 
 fn up_to(most: u64) -> clap::builder::RangedU64ValueParser<u32> {
@@ -51,29 +50,7 @@ fn parse_announced(text: &str) -> Result<String, &'static str> {
     Some(multiaddress(text)).filter(|address| can_announce(address)).ok_or(ADDRESS_FORMS)
 }
 
-/// Rate of a relay, in bytes per second; `None` if it has no limit.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct RelayRate(pub(crate) Option<u64>);
-
-impl FromStr for RelayRate {
-    type Err = UnitError;
-
-    fn from_str(text: &str) -> Result<Self, UnitError> {
-        if text == "unlimited" {
-            return Ok(Self(None));
-        }
-        match units::bytes_per_second(text)? {
-            rate if rate >= RATE_MIN => Ok(Self(Some(rate as u64))),
-            _ => Err(UnitError::Meaning("a relay needs at least 100 kbit/s".to_owned())),
-        }
-    }
-}
-
-impl fmt::Display for RelayRate {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            None => f.write_str("unlimited"),
-            Some(rate) => write!(f, "{rate} B/s"),
-        }
-    }
+/// Parses `unlimited` or the rate of a relay.
+pub(crate) fn parse_relay_cap(text: &str) -> Result<Cap, UnitError> {
+    Cap::of_rate(text, RATE_MIN, "a relay needs at least 100 kbit/s")
 }

@@ -1,13 +1,11 @@
 //! Short forms of `mesh build` and `mesh test`, and the right spelling of command lines that are nearly right.
 
 use std::ffi::{OsStr, OsString};
-use std::path::Path;
 
 use clap::{Arg, Args as _};
-use mesh_frontend::is_executable;
 
 use super::{BuildArgs, TestArgs};
-use crate::exit;
+use crate::{exit, programs};
 
 /// Build tools whose names are commands of mesh, like `make`.
 const BUILD_TOOLS: [&str; 4] = ["ninja", "cmake", "meson", "cargo"];
@@ -109,7 +107,7 @@ pub(crate) fn for_misplaced(words: &[OsString]) -> Option<String> {
         text_of(&[start, &rest[at..=at], &rest[..at], &rest[at + 1..]].concat())
     } else {
         let mut places =
-            (1..rest.len()).filter(|at| is_build_tool(&rest[*at]) || is_program(&rest[*at]));
+            (1..rest.len()).filter(|at| is_build_tool(&rest[*at]) || programs::exists(&rest[*at]));
         places.find_map(|at| text_of(&[start, &rest[..at], &["--".into()], &rest[at..]].concat()))
     };
     Some(format!("write `{}`", line?))
@@ -149,7 +147,7 @@ pub(crate) fn for_program(words: &[OsString]) -> Option<String> {
         ));
     }
     Some(program)
-        .filter(|it| is_program(it) && super::definition().find_subcommand(it).is_none())?;
+        .filter(|it| programs::exists(it) && super::definition().find_subcommand(it).is_none())?;
     let run = text_of(&[start, &["run".into()], &options, &["--".into()], &command].concat());
     let run = run.map(|line| format!("; to cache the result of the whole command, `{line}`"));
     Some(format!("to run it as a build, write `{build}`{}", run.unwrap_or_default()))
@@ -177,7 +175,7 @@ pub(crate) fn for_failed(words: &[OsString]) -> Option<String> {
 /// Returns a hint for a command that mesh has taken for the name of an object, or a line of a shell for that of a program.
 pub(crate) fn for_error(words: &[OsString], code: u8) -> Option<String> {
     match (code, split(words).1) {
-        (exit::DATA, [name, program, ..]) if name == "submit" && is_program(program) => Some(
+        (exit::DATA, [name, program, ..]) if name == "submit" && programs::exists(program) => Some(
             "write `mesh submit -i IN -o OUT -- CMD`; for a build, `mesh infer -- make && mesh submit .`".to_owned(),
         ),
         (exit::NO_COMMAND, [.., mark, line]) if mark == "--" && line.as_encoded_bytes().contains(&b' ') => {
@@ -221,15 +219,6 @@ fn option_at(command: &clap::Command, words: &[OsString]) -> Option<usize> {
             return Some(count(option, letters.as_str().is_empty()));
         }
     }
-}
-
-fn is_program(word: &OsStr) -> bool {
-    let is_there = |path: &Path| path.metadata().is_ok_and(|found| is_executable(&found));
-    if word.as_encoded_bytes().contains(&b'/') {
-        return is_there(word.as_ref());
-    }
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|directory| is_there(&directory.join(word)))
 }
 
 /// Returns a command line as text for a shell, if mesh would accept it.

@@ -161,18 +161,18 @@ pub(crate) fn restore(store: &Store, args: &RestoreArgs) -> Result<(), CliError>
     };
     if !runs.refused.is_empty() {
         let refused = counted(runs.refused.len(), "result");
-        stderr::write_line(format_args!("mesh: left out {refused} that the mesh has withdrawn"));
+        stderr::note!("left out {refused} that the mesh has withdrawn");
     }
     let (file, results) = (args.file.display(), counted(runs.restored.len(), "result"));
     match read {
-        Ok(()) => stderr::write_line(format_args!("mesh: restored {results}")),
+        Ok(()) => stderr::note!("restored {results}"),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            stderr::write_line(format_args!("mesh: {file} does not exist; restored nothing"));
+            stderr::note!("{file} does not exist; restored nothing");
         }
-        Err(error) => stderr::write_line(format_args!(
-            "mesh: warning: cannot read all of {file} ({}); restored {results}, and other steps run again",
+        Err(error) => stderr::note!(
+            "warning: cannot read all of {file} ({}); restored {results}, and other steps run again",
             one_line(&error.to_string())
-        )),
+        ),
     }
     Ok(())
 }

@@ -33,12 +33,7 @@ pub(crate) fn make(args: &MakeArgs) -> Result<u8, CliError> {
     let command =
         Vec::from_iter(std::iter::once("make".into()).chain(args.arguments.iter().cloned()));
     let settings = BuildSettings::of(&config_of(&command)?, BuildFlags::default());
-    run(
-        &options(command, &settings)?,
-        settings.map_paths.value,
-        &WorkArgs::default(),
-        Verbosity::of(settings.quiet.value),
-    )
+    run(options(command, &settings)?, &settings, &WorkArgs::default())
 }
 
 pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
@@ -56,7 +51,7 @@ pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
     let rule = Arc::new(settings.send.watched_rule(&variables, settings.local.value)?);
     let rerun = default.rerun || args.no_cache;
     let options = BuildOptions { targets: targets.cloned(), mode, root, rule, rerun, ..default };
-    run(&options, settings.map_paths.value, &args.work, Verbosity::of(settings.quiet.value))
+    run(options, &settings, &args.work)
 }
 
 pub(crate) fn infer(args: &InferArgs) -> Result<u8, CliError> {
@@ -64,12 +59,7 @@ pub(crate) fn infer(args: &InferArgs) -> Result<u8, CliError> {
     let default = options(args.command.clone(), &settings)?;
     let (mode, root) = (ExecutionMode::OnUse, checked_root(args.root.clone().or(default.root))?);
     let options = BuildOptions { targets: Some(Vec::new()), mode, root, ..default };
-    run(
-        &options,
-        settings.map_paths.value,
-        &WorkArgs::default(),
-        Verbosity::of(settings.quiet.value),
-    )
+    run(options, &settings, &WorkArgs::default())
 }
 
 /// Reads the settings of the project around the working directory, or else of the one that a command builds. The
@@ -100,7 +90,8 @@ pub(crate) fn serve_calls(args: &ServeCallsArgs) -> Result<u8, CliError> {
     let _ = mesh_watch::process::create_session();
     let visit = super::visit::Visit::attend_for_calls();
     let config = Config::of_home()?.with_project(&args.root)?;
-    let mut settings = BuildSettings::of(&config, BuildFlags::default());
+    let flags = BuildFlags { quiet: Some(true), ..BuildFlags::default() };
+    let mut settings = BuildSettings::of(&config, flags);
     // Callers could not show the error, and wait for this process.
     settings.prefer.value = settings.prefer.value.filter(|name| members::find(name).is_ok());
     let default = options(Vec::new(), &settings)?;
@@ -114,7 +105,7 @@ pub(crate) fn serve_calls(args: &ServeCallsArgs) -> Result<u8, CliError> {
         rule: Arc::new(Rule { inherited: None, ..(*default.rule).clone() }),
         ..default
     };
-    let ended = run(&options, settings.map_paths.value, &WorkArgs::default(), Verbosity::Quiet);
+    let ended = run(options, &settings, &WorkArgs::default());
     // A new call need not wait for the handover.
     drop(lock);
     visit.into_iter().for_each(super::visit::Visit::end);
@@ -130,22 +121,16 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
         let error = CliError::new(exit::USAGE, format!("cannot watch {path:?}"));
         return Err(error.hint("give the name by which the build finds the tool in PATH"));
     }
-    let around_both = || config::common_root(&mesh_supervisor::directory_of(&command));
-    let root = settings
-        .root
-        .value
-        .clone()
-        .or_else(|| settings.map_paths.value.is_on().then(around_both)?);
     Ok(BuildOptions {
         watched: settings.watch.value.clone(),
         offers_watched_calls: true,
         rule: Arc::new(settings.send.rule(&VariableArgs::default())?),
+        root: settings.root_for(&mesh_supervisor::directory_of(&command)),
         command,
         mode: if settings.eager.value { ExecutionMode::Eager } else { ExecutionMode::Lazy },
         targets: None,
         resources: ExecutionResources { prefer, ..settings.resources() },
         bind: settings.bind.value,
-        root,
         map_paths: settings.map_paths.value.is_on(),
         rerun: config::must_rerun(),
         service: None,
@@ -162,8 +147,8 @@ fn keeping_going(mut command: Vec<OsString>) -> Vec<OsString> {
     match name {
         Some("make" | "gmake") => command.insert(1, "-k".into()),
         Some("ninja") => command.insert(1, "-k0".into()),
-        _ => stderr::write_line(
-            "mesh: --keep-going applies to make and ninja; give this command its own option",
+        _ => stderr::note!(
+            "--keep-going applies to make and ninja; give this command its own option"
         ),
     }
     command
@@ -171,17 +156,15 @@ fn keeping_going(mut command: Vec<OsString>) -> Vec<OsString> {
 
 /// Runs a build, and runs it again if results of a volunteer that it has used are withdrawn.
 fn run(
-    options: &BuildOptions,
-    mapping: PathMapping,
+    mut options: BuildOptions,
+    settings: &BuildSettings,
     work: &WorkArgs,
-    verbosity: Verbosity,
 ) -> Result<u8, CliError> {
     let is_repeatable =
         options.mode != ExecutionMode::OnUse && reliance::is_incremental(&options.command);
-    let mut options = options.clone();
     let mut repeats = if is_repeatable { REPEATS_MAX } else { 0 };
     loop {
-        if let Some(code) = run_once(&options, mapping, work, verbosity, repeats > 0)? {
+        if let Some(code) = run_once(&options, settings, work, repeats > 0)? {
             return Ok(code);
         }
         repeats -= 1;
@@ -193,9 +176,8 @@ fn run(
 /// Returns the exit code; `None` if the build must run again, which `may_repeat` allows.
 fn run_once(
     options: &BuildOptions,
-    mapping: PathMapping,
+    settings: &BuildSettings,
     work: &WorkArgs,
-    verbosity: Verbosity,
     may_repeat: bool,
 ) -> Result<Option<u8>, CliError> {
     let jobs =
@@ -204,7 +186,7 @@ fn run_once(
         work,
         Setting { jobs, ..Setting::here(Unit::Thunks, options.resources.slots) },
     )?;
-    let console = BuildConsole::new(verbosity, account.clone());
+    let console = BuildConsole::new(Verbosity::of(settings.quiet.value), account.clone());
     let misses = options.resources.mesh.then(|| meet_team(options, &console)).flatten();
     if let Some(warning) = members::unknown_in(&options.rule.audience) {
         console.note(warning);
@@ -226,7 +208,7 @@ fn run_once(
             None => account.list_in(home),
         }
     }
-    let ended = supervise(options, mapping, store.as_ref(), &console);
+    let ended = supervise(options, settings.map_paths.value, store.as_ref(), &console);
     console.finish();
     store.iter().for_each(|store| super::withheld::note_refusals(store, &console));
     let root = ended.as_ref().ok().and_then(|it| it.root.clone()).unwrap_or_default();
@@ -261,7 +243,7 @@ fn run_once(
         }
         ended.code = ended.code.map(|code| if code == exit::SUCCESS { exit::DATA } else { code });
     }
-    let is_shown = verbosity == Verbosity::Normal || work.report.is_some();
+    let is_shown = !settings.quiet.value || work.report.is_some();
     let idle = is_shown.then(|| idle_cause(options, jobs, &summary, &ended)).flatten();
     // Scripts read the closing line from the end of the output.
     if let Some(cause) = &idle {

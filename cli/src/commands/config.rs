@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use mesh_node::control::NodeProcess;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use crate::args::{self, Command, ConfigCheckArgs, JoinArgs};
 use crate::config::running::{InUse, RESTART};
@@ -61,16 +61,14 @@ fn differences_of_node(rows: &[Row]) -> BTreeMap<&'static str, Value> {
     let Ok(home) = home::directory() else { return BTreeMap::new() };
     let Some(in_use) = InUse::ask(&home) else {
         if NodeProcess::of(&home).is_some() {
-            stderr::write_line(format_args!(
-                "mesh: warning: the running node keeps the settings of its start; {RESTART} restarts it"
-            ));
+            stderr::note!(
+                "warning: the running node keeps the settings of its start; {RESTART} restarts it"
+            );
         }
         return BTreeMap::new();
     };
     if let Some(problem) = &in_use.problem {
-        stderr::write_line(format_args!(
-            "mesh: warning: the running node keeps its limits: {problem}"
-        ));
+        stderr::note!("warning: the running node keeps its limits: {problem}");
     }
     rows.iter().filter_map(|row| Some((row.key, in_use.other_than(row)?.clone()))).collect()
 }
@@ -122,7 +120,7 @@ fn rows(config: Config, command: Option<Command>) -> Result<Vec<Row>, CliError> 
     let settings = JoinSettings::of(config, &join);
     settings.check_hours()?;
     if let Some(warning) = settings.warning_of_hours() {
-        stderr::write_line(format_args!("mesh: {warning}"));
+        stderr::note!("{warning}");
     }
     log_filter(config)?;
     let rows = [settings.machine.rows(), settings.rows()].concat();
@@ -133,19 +131,13 @@ fn rows(config: Config, command: Option<Command>) -> Result<Vec<Row>, CliError> 
 
 fn settings(rows: &[Row]) -> Value {
     let setting = |row: &Row| {
-        let mut setting = Map::new();
-        setting.insert("value".to_owned(), row.value.clone());
-        setting.insert("from".to_owned(), json!(row.origin.word()));
+        let mut setting = json!({ "value": row.value, "from": row.origin.word() });
         match row.origin {
-            Origin::File(line) | Origin::Project(line) => {
-                drop(setting.insert("line".to_owned(), json!(line)))
-            }
-            Origin::Environment(variable) => {
-                drop(setting.insert("variable".to_owned(), json!(variable)));
-            }
+            Origin::File(line) | Origin::Project(line) => setting["line"] = json!(line),
+            Origin::Environment(variable) => setting["variable"] = json!(variable),
             Origin::Default | Origin::Remembered | Origin::Flag => {}
         }
-        (row.key.to_owned(), Value::Object(setting))
+        (row.key, setting)
     };
-    Value::Object(rows.iter().map(setting).collect())
+    rows.iter().map(setting).collect()
 }

@@ -86,10 +86,7 @@ fn ledger(home: &Path) -> Ledger {
         return ledger;
     }
     credit::read(home).unwrap_or_else(|error| {
-        stderr::write_line(format_args!(
-            "mesh: warning: {}: {error}",
-            credit::path(home).display()
-        ));
+        stderr::note!("warning: {}: {error}", credit::path(home).display());
         Ledger::default()
     })
 }

@@ -20,7 +20,7 @@ use crate::environment::TICKET_VARIABLE;
 use crate::error::CliError;
 use crate::logging::node_log::NodeLog;
 use crate::logging::timestamp;
-use crate::{exit, stderr};
+use crate::{exit, programs, stderr};
 
 /// Line by which the new process reports that it has joined. Its message for the user follows on the same line.
 const READY: &str = "ready ";
@@ -117,7 +117,7 @@ fn launch(
     let log = NodeLog::path(home);
     let file = NodeLog::open(home).map_err(CliError::io(&log))?.into_file();
     let before = file.metadata().map_err(CliError::io(&log))?.len();
-    let own = std::env::current_exe().map_err(CliError::io("/proc/self/exe"))?;
+    let own = programs::own()?;
     let instead = |word: OsString| if word == "--detach" { "--detached".into() } else { word };
     let mut command = Command::new(&own);
     command.envs(ticket.map(|it| (TICKET_VARIABLE, it.to_string())));

@@ -1,6 +1,6 @@
 //! `mesh find`
 
-use mesh_node::control::{ObjectLocations, Reply, Request};
+use mesh_node::control::ObjectLocations;
 use mesh_protocol::name::ObjectName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::records::RecordKey;
@@ -8,7 +8,7 @@ use mesh_protocol::wire::records::RecordKey;
 use crate::args::FindArgs;
 use crate::error::CliError;
 use crate::exit;
-use crate::node::{request_node, unexpected_reply};
+use crate::node::{find_by_node, no_node_error};
 use crate::output::print_line;
 
 pub(crate) fn run(args: &FindArgs) -> Result<(), CliError> {
@@ -17,21 +17,14 @@ pub(crate) fn run(args: &FindArgs) -> Result<(), CliError> {
         ObjectName::Thunk(thunk, _) => RecordKey::Reduction(*thunk),
         ObjectName::Value(value) => RecordKey::Provider(value.digest()),
     };
-    let Reply::Whereabouts(found) = request_node(&Request::Find(key))? else {
-        return Err(unexpected_reply());
-    };
+    let found = find_by_node(key)?.ok_or_else(no_node_error)?;
     if args.json {
         print_line(json(&found))?;
     } else {
         lines(&found)?;
     }
-    match found.is_known() {
-        true => Ok(()),
-        false => {
-            let text = format!("no connected member has {name}");
-            Err(CliError::new(exit::NOT_FOUND, text))
-        }
-    }
+    let missing = || CliError::new(exit::NOT_FOUND, format_args!("no connected member has {name}"));
+    found.is_known().ok_or_else(missing)
 }
 
 fn lines(found: &ObjectLocations) -> Result<(), CliError> {

@@ -15,7 +15,7 @@ use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::sched::force::{ForceError, ThunkEvent};
 use mesh_protocol::thunk::OutputObject;
 use mesh_runner::Session;
-use mesh_sandbox::{Exit, Outcome};
+use mesh_sandbox::Outcome;
 use mesh_store::Store;
 pub(super) use names::{ForceTarget, fill_placeholder};
 use parking_lot::Mutex;
@@ -25,7 +25,7 @@ use super::reliance::Reliance;
 use super::run_result::RunResult;
 use super::{output_streams, runtime, session};
 use crate::args::ForceArgs;
-use crate::config::{BuildSettings, Config, must_rerun};
+use crate::config::{BuildSettings, must_rerun};
 use crate::error::CliError;
 use crate::ui::BuildConsole;
 use crate::{exit, home};
@@ -50,7 +50,7 @@ struct ForceContext {
 }
 
 pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
-    let settings = BuildSettings::of(&Config::of_project()?, args.into());
+    let settings = BuildSettings::here(args)?;
     settings.send.obey();
     store.privacy().begin_build();
     let console = session::console(&args.work, &settings, None)?;
@@ -180,22 +180,15 @@ impl ForceContext {
 
     /// Returns the keys that describe the successful run of a thunk.
     fn remembered(&self, thunk: ThunkName) -> Result<Map<String, Value>, CliError> {
-        match self.store.find_reduction(thunk)? {
-            Some(known) => {
-                let (stdout, stderr, usage) = (known.stdout, known.stderr, known.usage);
-                let mut keys = RunResult { exit: Exit::Code(0), stdout, stderr, usage }
-                    .to_json(&self.store)?;
-                keys.extend(
-                    known.unconfirmed_by().map(|_| ("unconfirmed".to_owned(), json!(true))),
-                );
-                Ok(keys)
-            }
-            None => {
-                let text = format!("the result of {thunk} is no longer in the store");
-                Err(CliError::new(exit::NOT_FOUND, text)
-                    .hint("run `mesh force` again to compute it"))
-            }
-        }
+        let Some(known) = self.store.find_reduction(thunk)? else {
+            let text = format!("the result of {thunk} is no longer in the store");
+            return Err(
+                CliError::new(exit::NOT_FOUND, text).hint("run `mesh force` again to compute it")
+            );
+        };
+        let mut keys = RunResult::from(&*known).to_json(&self.store)?;
+        keys.extend(known.unconfirmed_by().map(|_| ("unconfirmed".to_owned(), json!(true))));
+        Ok(keys)
     }
 }
 

@@ -1,7 +1,7 @@
 //! `mesh forget`: results of steps, commands and tests, which then run again, and absent members.
 
 use std::collections::BTreeSet;
-use std::fs::{File, FileTimes};
+use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -17,8 +17,8 @@ use mesh_store::{Store, Topic};
 
 use super::explain;
 use crate::args::ForgetArgs;
-use crate::environment::TICKET_VARIABLE;
-use crate::error::CliError;
+use crate::environment::{self, TICKET_VARIABLE};
+use crate::error::{CliError, tolerating};
 use crate::history::History;
 use crate::node::{members, request_node};
 use crate::store::with_store;
@@ -105,7 +105,7 @@ fn forget_file(store: &Store, file: &Path, meant: &str) -> Result<bool, CliError
     withdraw(store, &marks)?;
     if tests > 0 {
         let tests = counted(tests, "test");
-        stderr::write_line(format_args!("mesh: forgot the verdicts of {tests} that read {meant}"));
+        stderr::note!("forgot the verdicts of {tests} that read {meant}");
     }
     Ok(forget_calls(store, meant)? || is_made || tests > 0)
 }
@@ -175,23 +175,21 @@ fn forget_results(store: &Store, made: Made, meant: &str) -> Result<(), CliError
         count += Recorder::new(store.clone(), &home::directory()?).forget(&command)?;
     }
     let count = counted(count, "result");
-    stderr::write_line(format_args!(
-        "mesh: forgot {meant} ({count}); the next build or call makes it again"
-    ));
+    stderr::note!("forgot {meant} ({count}); the next build or call makes it again");
     Ok(())
 }
 
 /// Withdraws what has these marks from all members, or says that they keep it.
 fn withdraw(store: &Store, marks: &[RunMark]) -> Result<(), CliError> {
     let has_team = || {
-        std::env::var_os(TICKET_VARIABLE).is_some_and(|it| !it.is_empty())
+        environment::is_set(TICKET_VARIABLE)
             || members::saved_membership().is_some_and(|it| it.members().next().is_some())
     };
     if !marks.is_empty()
         && let Some(reason) = control::withdraw(&home::directory()?, store, marks)?
         && has_team()
     {
-        stderr::write_line(format_args!("mesh: warning: other members keep the result: {reason}"));
+        stderr::note!("warning: other members keep the result: {reason}");
     }
     Ok(())
 }
@@ -200,11 +198,7 @@ fn withdraw(store: &Store, marks: &[RunMark]) -> Result<(), CliError> {
 fn make_old(file: &Path) -> std::io::Result<()> {
     // ninja takes the time 0 for a missing file.
     let old = SystemTime::UNIX_EPOCH + Duration::from_secs(1);
-    match File::open(file) {
-        Ok(file) => file.set_times(FileTimes::new().set_modified(old)),
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(error),
-    }
+    tolerating(std::io::ErrorKind::NotFound, File::open(file).and_then(|it| it.set_modified(old)))
 }
 
 fn forget_member(meant: &str) -> Result<(), CliError> {
@@ -224,9 +218,6 @@ fn forget_member(meant: &str) -> Result<(), CliError> {
         ));
     }
     request_node(&Request::Forget(member.peer))?;
-    stderr::write_line(format_args!(
-        "mesh: removed {} ({}) from the list of members",
-        member.name, member.peer
-    ));
+    stderr::note!("removed {} ({}) from the list of members", member.name, member.peer);
     Ok(())
 }

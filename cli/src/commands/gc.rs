@@ -58,11 +58,11 @@ pub(crate) fn run(args: &GcArgs) -> Result<(), CliError> {
         size(report.held_bytes),
     ))?;
     if report.excess_bytes > 0 {
-        stderr::write_line(format_args!(
-            "hint: objects are in use while a command runs, and for {} s after a call such as `mesh cc`; \
+        stderr::hint!(
+            "objects are in use while a command runs, and for {} s after a call such as `mesh cc`; \
              repeat this afterwards. `mesh store stats` counts the pinned ones",
             call_service::IDLE.as_secs()
-        ));
+        );
     }
     Ok(())
 }

@@ -21,28 +21,26 @@ pub(crate) fn run(args: &InitArgs) -> Result<(), CliError> {
     }
     let name = membership.name();
     if is_restored {
-        stderr::write_line(format_args!(
-            "mesh: restored the mesh of identity/mesh.key; this machine is its founder, named {name}"
-        ));
-        stderr::write_line(
-            "hint: run `mesh join` at the address of the lost founder, or give one member a new \
-             ticket; then `mesh revoke` the lost founder",
+        stderr::note!(
+            "restored the mesh of identity/mesh.key; this machine is its founder, named {name}"
+        );
+        stderr::hint!(
+            "run `mesh join` at the address of the lost founder, or give one member a new \
+             ticket; then `mesh revoke` the lost founder"
         );
     } else {
-        stderr::write_line(format_args!(
-            "mesh: created a mesh; this machine is its first member, named {name}"
-        ));
+        stderr::note!("created a mesh; this machine is its first member, named {name}");
     }
     if args.invite {
         let again = "the mesh exists: continue with `mesh join --detach` and `mesh invite`";
         detach::start(&home, ["join".into(), "--detach".into()], &[], false)
-            .inspect_err(|_| stderr::write_line(format_args!("mesh: {again}")))?;
+            .inspect_err(|_| stderr::note!("{again}"))?;
         resume::arrange(&home);
         return invite::run(&InviteArgs::default());
     }
     if !is_restored {
-        stderr::write_line(
-            "hint: `mesh join --detach` starts its node; then `mesh invite` prints tickets for others",
+        stderr::hint!(
+            "`mesh join --detach` starts its node; then `mesh invite` prints tickets for others"
         );
     }
     Ok(())

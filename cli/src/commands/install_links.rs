@@ -9,12 +9,12 @@ use mesh_frontend::tool_names_in;
 
 use crate::args::InstallLinksArgs;
 use crate::error::CliError;
-use crate::exit;
 use crate::output::{print_data, print_line};
 use crate::text::counted;
+use crate::{exit, programs};
 
 pub(crate) fn run(args: &InstallLinksArgs) -> Result<(), CliError> {
-    let own = std::env::current_exe().map_err(CliError::io("/proc/self/exe"))?;
+    let own = programs::own()?;
     fs::create_dir_all(&args.directory).map_err(CliError::io(&args.directory))?;
     let directory = args.directory.canonicalize().map_err(CliError::io(&args.directory))?;
     let path = std::env::var_os("PATH").unwrap_or_default();

@@ -3,13 +3,13 @@
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, UNIX_EPOCH};
 
-use mesh_node::control::{Reply, Request};
+use mesh_node::control::Request;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Roles, Ticket};
 
 use crate::args::InviteArgs;
 use crate::error::CliError;
-use crate::node::{request_node, unexpected_reply};
+use crate::node::{no_node_error, query, unexpected_reply};
 use crate::output::print_line;
 use crate::text::{counted, time_until};
 use crate::{exit, stderr};
@@ -31,13 +31,13 @@ pub(crate) fn run(args: &InviteArgs) -> Result<(), CliError> {
             (counted(uses, "machine"), format!("there, type:\n  mesh join --detach{lends} {shown}"))
         }
     };
-    stderr::write_line(format_args!(
-        "mesh: the ticket admits {admitted} until {} ({}); {advice}",
+    stderr::note!(
+        "the ticket admits {admitted} until {} ({}); {advice}",
         httpdate::fmt_http_date(
             UNIX_EPOCH + Duration::from_secs(ticket.expires_s.min(LAST_DATE_S))
         ),
-        time_until(ticket.expires_s.saturating_add(59)),
-    ));
+        time_until(ticket.expires_s.saturating_add(59))
+    );
     Ok(())
 }
 
@@ -57,7 +57,7 @@ fn ticket(args: &InviteArgs) -> Result<Ticket, CliError> {
         ));
     }
     let request = Request::Invite { roles: args.role, uses: args.uses, life_s: args.expires.s() };
-    let Reply::Ticket(text) = request_node(&request)? else { return Err(unexpected_reply()) };
+    let text = query!(request => Ticket)?.ok_or_else(no_node_error)?;
     let mut ticket: Ticket = text.parse().map_err(|_| unexpected_reply())?;
     args.address.iter().for_each(|it| ticket.set_address(it.clone()));
     Ok(ticket)

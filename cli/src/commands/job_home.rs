@@ -15,7 +15,7 @@ use mesh_protocol::wire::admission::Ticket;
 use mesh_store::files;
 
 use crate::environment::TICKET_VARIABLE;
-use crate::error::CliError;
+use crate::error::{CliError, tolerating};
 use crate::home;
 
 /// File in a home with the id of the ticket to which it belongs.
@@ -93,12 +93,8 @@ pub(crate) fn enter() -> Result<(), CliError> {
     let _ = use_only_recent(&first.join(OTHERS), &own);
     let (settings, link) = (home::config_file()?, chosen.join("config.toml"));
     let settings = std::path::absolute(&settings).map_err(CliError::io(&settings))?;
-    match std::os::unix::fs::symlink(settings, &link) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-            return Err(CliError::io(&link)(error));
-        }
-        _ => {}
-    }
+    let linked = std::os::unix::fs::symlink(settings, &link);
+    tolerating(io::ErrorKind::AlreadyExists, linked).map_err(CliError::io(&link))?;
     let mut words = std::env::args_os();
     let mut again = Command::new("/proc/self/exe");
     again.arg0(words.next().unwrap_or_default()).args(words).current_dir(start);

@@ -57,7 +57,7 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
         let store = config::store(&config, None).rows();
         config::warn_of_tiny_sizes(settings.rows().iter().chain(&store));
         if let Some(warning) = settings.warning_of_hours() {
-            stderr::write_line(format_args!("mesh: {warning}"));
+            stderr::note!("{warning}");
         }
     }
     if let Some(ticket) = ticket.as_ref().filter(|_| !args.ephemeral && !args.detached)
@@ -210,15 +210,13 @@ fn may_borrow_home(ticket: Option<&Ticket>) -> bool {
 /// Names the options that count although the command line lacks them, and those that it has but that do not last.
 fn print_choices(args: &JoinArgs, settings: &JoinSettings) {
     if let Some(remembered) = settings.remembered() {
-        stderr::write_line(format_args!("mesh: remembered (--forget drops them): {remembered}"));
+        stderr::note!("remembered (--forget drops them): {remembered}");
     }
     if args.idle_exit_of_one_start().is_some() {
-        stderr::write_line(
-            "mesh: --idle-exit holds for this start only; the setting join.idle-exit lasts",
-        );
+        stderr::note!("--idle-exit holds for this start only; the setting join.idle-exit lasts");
     }
     if args.max_lifetime.is_some() {
-        stderr::write_line("mesh: --max-lifetime holds for this start only");
+        stderr::note!("--max-lifetime holds for this start only");
     }
 }
 
@@ -228,9 +226,9 @@ fn warn_of_kept_name(args: &JoinArgs) {
         && let Some(name) = known.certificate().map(|it| &it.member.grant.name)
         && name != wanted
     {
-        stderr::write_line(format_args!(
-            "mesh: warning: this machine keeps the name {name:?}; --name changes it only with a ticket"
-        ));
+        stderr::note!(
+            "warning: this machine keeps the name {name:?}; --name changes it only with a ticket"
+        );
     }
 }
 
@@ -312,9 +310,7 @@ fn redeem_in_running_node(ticket: &Ticket, name: Option<String>) -> Result<bool,
     };
     let is_new = redeemed.map_err(|why| CliError::new(exit::FOUND_WRONG, why))?;
     if is_new {
-        stderr::write_line(
-            "mesh: the running node has used the ticket; it keeps its other options",
-        );
+        stderr::note!("the running node has used the ticket; it keeps its other options");
     }
     Ok(is_new)
 }

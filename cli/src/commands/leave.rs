@@ -46,15 +46,13 @@ pub(crate) fn run(args: &LeaveArgs) -> Result<(), CliError> {
         // Last, because a damaged store must not keep a machine in the mesh.
         Ok((notified, is_shared, remove_data_of_others(&home, &membership, args)))
     })?;
-    stderr::write_line(format_args!("mesh: left {mesh}"));
+    stderr::note!("left {mesh}");
     if is_shared {
-        stderr::write_line(
-            "mesh: the state of this machine was cloned or moved, so its key is discarded; a machine with the same key stays a member",
+        stderr::note!(
+            "the state of this machine was cloned or moved, so its key is discarded; a machine with the same key stays a member"
         );
     } else if notified == 0 && membership.members().next().is_some() {
-        stderr::write_line(
-            "mesh: no member could be notified; they list this machine as away for 30 days",
-        );
+        stderr::note!("no member could be notified; they list this machine as away for 30 days");
     }
     removed.map_err(|error| {
         error.hint("data of other members may remain; `mesh gc --clear` empties the store")
@@ -104,13 +102,13 @@ fn empty(store: &Store) -> Result<(), CliError> {
     let report = store.gc(&GcOptions { quota_bytes: 0, dry_run: false })?;
     let mut protected = store.pins()?.into_iter().filter(|(_, note)| note == PIN_NOTE);
     protected.try_for_each(|(object, _)| store.unpin(object))?;
-    stderr::write_line(format_args!(
-        "mesh: the store had data of other members; removed {} and {} ({}), kept {} that you put, pinned or use",
+    stderr::note!(
+        "the store had data of other members; removed {} and {} ({}), kept {} that you put, pinned or use",
         counted(results, "result"),
         counted(report.removed, "object"),
         size(report.removed_bytes),
-        report.kept,
-    ));
+        report.kept
+    );
     Ok(())
 }
 

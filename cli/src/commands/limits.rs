@@ -48,12 +48,12 @@ pub(super) fn change(
     let (applied, mut waiting): (Vec<_>, Vec<_>) =
         rows.iter().partition(|row| after.other_than(row).is_none());
     if let Some(text) = listed(applied) {
-        stderr::write_line(format_args!("mesh: the running node now uses {text}"));
+        stderr::note!("the running node now uses {text}");
     }
     // Default limits depend on the cores and the memory that each process may use.
     waiting.retain(|row| !row.is_limit() || row.origin == Origin::Flag);
     if let Some(text) = listed(waiting) {
-        stderr::write_line(format_args!("mesh: only a restart applies {text}: {RESTART}"));
+        stderr::note!("only a restart applies {text}: {RESTART}");
     }
     Ok(true)
 }

@@ -14,7 +14,6 @@ mod devices;
 pub(crate) mod doctor;
 mod ephemeral;
 pub(crate) mod explain;
-mod explain_watched;
 pub(crate) mod find;
 pub(crate) mod force;
 pub(crate) mod forget;

@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 
 use crate::error::CliError;
+use crate::output::directory_of;
 
 /// Creates a directory and has `fill` write its content. Fails if the name exists.
 pub(crate) fn create(
@@ -14,8 +15,7 @@ pub(crate) fn create(
     if fs::symlink_metadata(path).is_ok() {
         return Err(CliError::io(path)(io::ErrorKind::AlreadyExists.into()));
     }
-    let parent = path.parent().filter(|parent| !parent.is_empty());
-    let parent = parent.unwrap_or(Path::new("."));
+    let parent = directory_of(path);
     let place = tempfile::Builder::new().prefix(".mesh-new-").tempdir_in(parent);
     let place = place.map_err(CliError::io(parent))?;
     let made = place.path().join("made");

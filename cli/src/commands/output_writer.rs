@@ -17,7 +17,7 @@ use mesh_protocol::tree::{Tree, TreeEntry};
 use mesh_store::{ExportOptions, Store};
 
 use super::new_directory;
-use crate::error::CliError;
+use crate::error::{CliError, tolerating};
 use crate::exit;
 
 /// Writes the outputs of one thunk.
@@ -178,10 +178,8 @@ impl<'a> OutputWriter<'a> {
                     for (entry_name, entry) in self.store.read_tree(*name)?.entries() {
                         self.remove(entry, &path.join(entry_name))?;
                     }
-                    match fs::remove_dir(path) {
-                        Err(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {}
-                        removed => removed.map_err(CliError::io(path))?,
-                    }
+                    tolerating(io::ErrorKind::DirectoryNotEmpty, fs::remove_dir(path))
+                        .map_err(CliError::io(path))?;
                 }
             }
         }

@@ -14,7 +14,7 @@ use crate::stderr;
 pub(crate) fn pause(time: Option<Span>) -> Result<(), CliError> {
     request_node(&Request::Pause(time.unwrap_or(Span::MAX)))?;
     let end = time.map_or_default(|time| format!("{}, or until ", local_time_after(time)));
-    stderr::write_line(format_args!("mesh: paused until {end}`mesh resume`"));
+    stderr::note!("paused until {end}`mesh resume`");
     Ok(())
 }
 
@@ -33,6 +33,6 @@ fn local_time_after(time: Span) -> String {
 
 pub(crate) fn resume() -> Result<(), CliError> {
     request_node(&Request::Pause(Span::ZERO))?;
-    stderr::write_line("mesh: resumed");
+    stderr::note!("resumed");
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mesh_node::control::{
-    Details, MemberDetails, MemberInfo, Peers, Presence, Reply, Request, ServeError,
+    Details, MemberDetails, MemberInfo, Peers, Presence, Request, ServeError,
 };
 use mesh_node::net::membership::{Membership, now_s};
 use mesh_protocol::peer::PeerId;
@@ -13,15 +13,14 @@ use mesh_protocol::wire::roster::Profile;
 
 use crate::args::JsonArgs;
 use crate::error::CliError;
-use crate::node::{members, node_status, try_node, unexpected_reply};
+use crate::node::{members, node_status, query};
 use crate::output::print_line;
 use crate::text::counted;
 use crate::{home, stderr};
 
 pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
-    let peers = match try_node(&Request::Peers)? {
-        Some(Reply::Peers(peers)) => peers,
-        Some(_) => return Err(unexpected_reply()),
+    let peers = match query!(Request::Peers => Peers)? {
+        Some(peers) => peers,
         None => {
             let membership = Membership::open(&home::directory()?)?.ok_or(ServeError::NoMember)?;
             Peers::at_rest(&membership)
@@ -34,8 +33,8 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
         return print_line(json(&peers, &details, &by_peer, &suspicions));
     }
     if peers.listening.is_empty() {
-        stderr::write_line(
-            "mesh: no node runs on this machine; the list is from its last run (`mesh join` starts it)",
+        stderr::note!(
+            "no node runs on this machine; the list is from its last run (`mesh join` starts it)"
         );
     }
     print_line(format_args!("self       {}  {}", peers.own.short(), peers.name))?;
@@ -46,9 +45,9 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
     let absent = absent(&details).count();
     if absent > 0 {
         let absent = counted(absent, "absent member");
-        stderr::write_line(format_args!("mesh: the list omits {absent}; --json has the reasons"));
+        stderr::note!("the list omits {absent}; --json has the reasons");
     }
-    details.warnings.iter().for_each(|it| stderr::write_line(format_args!("mesh: warning: {it}")));
+    details.warnings.iter().for_each(|it| stderr::note!("warning: {it}"));
     Ok(())
 }
 

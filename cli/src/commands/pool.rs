@@ -10,7 +10,7 @@ use mesh_recorder::RecordedCommand;
 use mesh_runner::{OffloadPolicy, Reach, SessionOptions};
 
 use crate::args::{Jobs, PoolArgs};
-use crate::config::{BuildFlags, BuildSettings, Config};
+use crate::config::{BuildFlags, BuildSettings};
 use crate::error::CliError;
 use crate::node::members;
 use crate::record::{Setting, Unit};
@@ -45,7 +45,7 @@ pub(super) fn prepare(
         *name != "PWD" && names.iter().any(|it| it == name && !environment.contains_key(it))
     };
     if let Some(name) = used.find(is_withheld) {
-        stderr::write_line(format_args!("mesh: the command gets no {name}: {FIXED_ENVIRONMENT}"));
+        stderr::note!("the command gets no {name}: {FIXED_ENVIRONMENT}");
     }
     command.repeatable = repeatable_tools()?;
     Ok(())
@@ -53,7 +53,7 @@ pub(super) fn prepare(
 
 /// Returns the programs that the settings add to the table of repeatable tools.
 pub(super) fn repeatable_tools() -> Result<Vec<String>, CliError> {
-    Ok(BuildSettings::of(&Config::of_project()?, BuildFlags::default()).repeatable.value)
+    Ok(BuildSettings::here(BuildFlags::default())?.repeatable.value)
 }
 
 /// Returns a note that names the variables of this process which the project withholds from its commands.
@@ -80,18 +80,16 @@ pub(super) fn options(
     unit: Unit,
     line: impl Hash,
 ) -> Result<(SessionOptions, Account), CliError> {
-    let settings = BuildSettings::of(&Config::of_project()?, (&args.work).into());
+    let settings = BuildSettings::here(&args.work)?;
     settings.send.obey();
     let (is_local, is_remote_only) =
         (settings.keeps_commands(&args.work), settings.slots.value == 0);
     if is_local && is_remote_only {
-        stderr::write_line(
-            "mesh: everything runs here, because of --local or the setting send.local",
-        );
+        stderr::note!("everything runs here, because of --local or the setting send.local");
     }
     if args.work.slots() == Some(0) && args.jobs == Some(Jobs::Exactly(1)) {
-        stderr::write_line(
-            "mesh: everything runs here, because with -j 1 each command may need the one before",
+        stderr::note!(
+            "everything runs here, because with -j 1 each command may need the one before"
         );
     }
     let reach = match is_remote_only {
@@ -101,8 +99,8 @@ pub(super) fn options(
         false => Reach::Rest,
     };
     if reach == Reach::All && members::peers().is_err_and(|it| it.code() == exit::UNAVAILABLE) {
-        stderr::write_line(
-            "mesh: no node runs on this machine, so everything runs here; start one with `mesh join`",
+        stderr::note!(
+            "no node runs on this machine, so everything runs here; start one with `mesh join`"
         );
     }
     let jobs = args.jobs.map_or(settings.resources().slots as usize, Jobs::here);
@@ -113,7 +111,7 @@ pub(super) fn options(
         false => settings.send.watched_rule(&args.variables, is_local)?,
     };
     if let Some(warning) = members::unknown_in(&rule.audience) {
-        stderr::write_line(format_args!("mesh: {warning}"));
+        stderr::note!("{warning}");
     }
     let account = Account::open(
         &args.work,
@@ -132,5 +130,5 @@ pub(super) fn options(
 
 /// Prints lines of mesh itself.
 pub(super) fn note_all(lines: impl IntoIterator<Item = String>) {
-    lines.into_iter().for_each(|line| stderr::write_line(format_args!("mesh: {line}")));
+    lines.into_iter().for_each(|line| stderr::note!("{line}"));
 }

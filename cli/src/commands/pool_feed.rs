@@ -46,7 +46,7 @@ pub(super) async fn follow(home: &Path, mut receive: impl FnMut(Result<String, S
             Err(AskError::Io(error)) if error.kind() == ErrorKind::TimedOut => {
                 receive(Err(SILENT.to_owned()))
             }
-            Err(error) => receive(Err(CliError::from(error).text().to_owned())),
+            Err(error) => receive(Err(CliError::from(error).to_string())),
         }
         tokio::time::sleep(RETRY_EVERY).await;
     }

@@ -56,9 +56,7 @@ pub(crate) fn run(store: &Store, args: &PutArgs) -> Result<(), CliError> {
 pub(super) fn notify_node(names: &[Digest]) {
     for some in names.chunks(limits::STORED_NAMES) {
         if let Err(error) = try_node(&Request::Stored(some.to_vec())) {
-            return stderr::write_line(format_args!(
-                "mesh: stored, but this machine's node could not be notified: {error}"
-            ));
+            return stderr::note!("stored, but this machine's node could not be notified: {error}");
         }
     }
 }
@@ -79,9 +77,7 @@ fn put(
         let private = private.map_err(CliError::io(path))?.unwrap_or_default();
         for file in &private {
             let file = one_line(&file.to_string_lossy());
-            stderr::write_line(format_args!(
-                "mesh: left out {file}, which is private; --private includes it"
-            ));
+            stderr::note!("left out {file}, which is private; --private includes it");
         }
         return Ok(store.put_tree_without(path, &private.into_iter().collect())?);
     }

@@ -10,7 +10,7 @@ use mesh_store::Store;
 
 use super::{pool, runtime};
 use crate::args::{PoolArgs, RunArgs};
-use crate::config::{BuildSettings, Config};
+use crate::config::BuildSettings;
 use crate::error::CliError;
 use crate::record::{Setting, Summary, Unit};
 use crate::text::counted;
@@ -18,7 +18,7 @@ use crate::views::{Account, closing};
 use crate::{exit, home, stderr};
 
 pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
-    let settings = BuildSettings::of(&Config::of_project()?, args.into());
+    let settings = BuildSettings::here(args)?;
     settings.send.obey();
     super::input::absorb("-".as_ref());
     let directory = std::env::current_dir().unwrap_or_else(|_| ".".into());
@@ -85,18 +85,18 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
             true => format!("mesh: 1 command in {seconds:.1} s: {place}"),
             false => format!("mesh: 1 command, {counts}, {seconds:.1} s"),
         });
-        end.not_shared.iter().for_each(|reason| stderr::write_line(format_args!("mesh: {reason}")));
+        end.not_shared.iter().for_each(|reason| stderr::note!("{reason}"));
         end.uncacheable.iter().for_each(note_uncacheable);
     }
     if end.is_timed_out {
-        stderr::write_line("mesh: the command exceeded its time limit");
+        stderr::note!("the command exceeded its time limit");
         return Ok(exit::TIMED_OUT);
     }
     Ok(end.code)
 }
 
 pub(super) fn note_uncacheable(reason: &Uncacheable) {
-    stderr::write_line(format_args!("mesh: not cached, so mesh runs it again next time: {reason}"));
+    stderr::note!("not cached, so mesh runs it again next time: {reason}");
 }
 
 /// Runs a command with the streams and the signals of this process.

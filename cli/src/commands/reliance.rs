@@ -16,7 +16,7 @@ use mesh_store::Store;
 use mesh_supervisor::FinishedStep;
 
 use super::runtime::{self, Termination};
-use crate::error::CliError;
+use crate::error::{CliError, tolerating};
 use crate::history::History;
 use crate::node::members;
 use crate::text::counted;
@@ -78,8 +78,7 @@ impl Reliance {
     /// Fails if the project has received results that were withdrawn meanwhile. With `has_reused`, the command has
     /// found unconfirmed results in the memo, which any project may have received. Blocks.
     pub(super) fn check(&self, has_reused: bool) -> Result<(), CliError> {
-        let settlement =
-            self.settle(has_reused, Some(&|note| stderr::write_line(format!("mesh: {note}"))));
+        let settlement = self.settle(has_reused, Some(&|note| stderr::note!("{note}")));
         self.check_build(&settlement, None)
     }
 
@@ -192,10 +191,7 @@ impl Reliance {
                 true => fs::remove_file(&path),
                 false => File::open(&path).and_then(|it| it.set_modified(*period.start())),
             };
-            match done {
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                done => done.map_err(CliError::io(&path))?,
-            }
+            tolerating(ErrorKind::NotFound, done).map_err(CliError::io(&path))?;
         }
         Ok(())
     }

@@ -2,18 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use mesh_node::control::{ObjectLocations, Reply, Request};
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ObjectName, Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::{InputMode, OutputObject, Source, Thunk};
 use mesh_protocol::tree::TreeEntry;
 use mesh_protocol::wire::records::RecordKey;
-use mesh_store::{Store, StoreError};
+use mesh_store::Store;
 
 use crate::error::CliError;
 use crate::exit;
-use crate::node::{fetch_by_node, try_node};
+use crate::node::{fetch_by_node, find_by_node};
 
 /// Result of resolving a name.
 pub(crate) enum Found {
@@ -36,35 +35,14 @@ impl Found {
 
 /// Resolves a thunk's output by the memo; a value resolves to itself.
 pub(crate) fn find(store: &Store, text: &str) -> Result<Found, CliError> {
-    match text.parse()? {
-        ObjectName::Value(name) => Ok(Found::Value(name)),
-        ObjectName::Thunk(thunk, tag) => Ok(follow(store, thunk, tag)?),
-    }
+    follow(store, text.parse()?, |_| Ok(false))
 }
 
 /// As [`find`], but has this machine's node, if one runs, fetch what the store does not have.
 pub(crate) fn find_anywhere(store: &Store, text: &str) -> Result<Found, CliError> {
-    let name: ObjectName = text.parse()?;
-    let found = match &name {
-        ObjectName::Thunk(thunk, tag) => follow_anywhere(store, *thunk, tag.clone())?,
-        ObjectName::Value(_) => find(store, text)?,
-    };
+    let found = follow(store, text.parse()?, |it| fetch_by_node(RecordKey::Reduction(it)))?;
     fetch_missing(store, found.name().digest())?;
     Ok(found)
-}
-
-/// Follows reductions, and has the node look up those that the memo does not have.
-fn follow_anywhere(store: &Store, start: ThunkName, tag: Option<Tag>) -> Result<Found, CliError> {
-    let mut asked = BTreeSet::new();
-    loop {
-        let missing = match follow(store, start, tag.clone()) {
-            Err(ResolveError::Unreduced(thunk)) if asked.insert(thunk) => thunk,
-            other => return other.map_err(CliError::from),
-        };
-        if !fetch_by_node(RecordKey::Reduction(missing))? {
-            return Err(ResolveError::Unreduced(missing).into());
-        }
-    }
 }
 
 /// Has this machine's node fetch an object that the store does not have. Fails if the node cannot. Without
@@ -76,51 +54,32 @@ fn fetch_missing(store: &Store, digest: Digest) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Error of following a thunk to a value.
-enum ResolveError {
-    Unreduced(ThunkName),
-    Wrong(CliError),
-}
-
-impl From<CliError> for ResolveError {
-    fn from(error: CliError) -> Self {
-        Self::Wrong(error)
-    }
-}
-
-impl From<StoreError> for ResolveError {
-    fn from(error: StoreError) -> Self {
-        Self::Wrong(error.into())
-    }
-}
-
-impl From<ResolveError> for CliError {
-    fn from(error: ResolveError) -> Self {
-        match error {
-            ResolveError::Wrong(error) => error,
-            ResolveError::Unreduced(thunk) => {
-                let text = format!(
-                    "{thunk} has no result here: it has not run, or its result was removed"
-                );
-                Self::new(exit::NOT_FOUND, text)
-            }
-        }
-    }
-}
-
-fn follow(store: &Store, start: ThunkName, mut tag: Option<Tag>) -> Result<Found, ResolveError> {
+/// Follows results to a value. `fetch` gets each thunk that the memo lacks, and returns true if it has added its result.
+fn follow(
+    store: &Store,
+    name: ObjectName,
+    fetch: impl Fn(ThunkName) -> Result<bool, CliError>,
+) -> Result<Found, CliError> {
+    let (start, mut tag) = match name {
+        ObjectName::Value(name) => return Ok(Found::Value(name)),
+        ObjectName::Thunk(thunk, tag) => (thunk, tag),
+    };
     let mut thunk = start;
     for step in 0..limits::REDUCTION_CHAIN {
-        let Some(reduction) = store.find_reduction(thunk)? else {
-            return Err(ResolveError::Unreduced(thunk));
+        let reduction = match store.find_reduction(thunk)? {
+            None if fetch(thunk)? => store.find_reduction(thunk)?,
+            known => known,
+        };
+        let Some(reduction) = reduction else {
+            let text =
+                format!("{thunk} has no result here: it has not run, or its result was removed");
+            return Err(CliError::new(exit::NOT_FOUND, text));
         };
         let outputs = &reduction.outputs;
         let given = tag.take().filter(|tag| step == 0 || outputs.contains_key(tag));
         let Some(chosen) = given.or_else(|| mesh_protocol::graph::primary(outputs)) else {
-            let tags: Vec<&str> = outputs.keys().map(Tag::as_str).collect();
             let text = format!("{thunk} has several outputs");
-            let hint = format!("add one of these tags, as in {thunk}#TAG: {}", tags.join(" "));
-            return Err(CliError::new(exit::DATA, text).hint(hint).into());
+            return Err(CliError::new(exit::DATA, text).hint(tags_hint(thunk, outputs.keys())));
         };
         match outputs.get(&chosen) {
             Some(OutputObject::File { name, executable }) => {
@@ -133,12 +92,18 @@ fn follow(store: &Store, start: ThunkName, mut tag: Option<Tag>) -> Result<Found
             }
             None => {
                 let text = format!("{thunk} left no output #{chosen}");
-                return Err(CliError::new(exit::NOT_FOUND, text).into());
+                return Err(CliError::new(exit::NOT_FOUND, text));
             }
         }
     }
     let text = format!("{start} leads to more than {} thunks in a row", limits::REDUCTION_CHAIN);
-    Err(CliError::new(exit::DATA, text).into())
+    Err(CliError::new(exit::DATA, text))
+}
+
+/// Returns the hint that lists the outputs of a thunk.
+pub(crate) fn tags_hint<'a>(thunk: ThunkName, tags: impl Iterator<Item = &'a Tag>) -> String {
+    let tags = Vec::from_iter(tags.map(Tag::as_str)).join(" ");
+    format!("add one of these tags, as in {thunk}#TAG: {tags}")
 }
 
 /// As [`thunk`], but has this machine's node fetch it if the store does not have it.
@@ -221,14 +186,6 @@ impl InputCheck {
 struct InputSearch {
     visited: BTreeSet<ValueName>,
     missing: BTreeSet<ValueName>,
-}
-
-/// Asks this machine's node where something is. Returns `None` if no node runs.
-fn find_by_node(key: RecordKey) -> Result<Option<ObjectLocations>, CliError> {
-    Ok(match try_node(&Request::Find(key))? {
-        Some(Reply::Whereabouts(found)) => Some(found),
-        _ => None,
-    })
 }
 
 /// Reads a thunk from the store.

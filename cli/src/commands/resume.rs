@@ -26,11 +26,9 @@ fn write_mark(home: &Path) -> bool {
 pub(super) fn arrange(home: &Path) {
     let is_marked = write_mark(home);
     match service::start_at_boot() {
-        Some(when) => stderr::write_line(format_args!("mesh: systemd starts it again {when}")),
+        Some(when) => stderr::note!("systemd starts it again {when}"),
         None if is_marked => {
-            stderr::write_line(
-                "mesh: after a restart of this machine, the next build starts it again",
-            );
+            stderr::note!("after a restart of this machine, the next build starts it again");
         }
         None => {}
     }
@@ -53,10 +51,10 @@ pub(crate) fn after_boot() {
     let words = ["join", "--detach"].map(Into::into);
     match detach::start_quietly(&home, words, Path::new("."), detach::RESUME_PATIENCE) {
         Ok(()) => {
-            stderr::write_line("mesh: started the node, which a restart of this machine had ended")
+            stderr::note!("started the node, which a restart of this machine had ended")
         }
         Err(error) => {
-            stderr::write_line(format_args!("mesh: cannot start the node: {}", error.text()))
+            stderr::note!("cannot start the node: {error}")
         }
     }
 }

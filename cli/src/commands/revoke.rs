@@ -31,19 +31,17 @@ fn revoke_ticket(ticket: Cohort) -> Result<(), CliError> {
     // The revocation removes them from the list of members.
     let holders = membership.map_or_default(|it| Holders::of(&it, ticket, now_s()));
     request_node(&Request::Revoke(ticket.as_peer()))?;
-    stderr::write_line(format_args!(
-        "mesh: revoked the ticket {:08x}, the machines that have joined with it, and their results",
+    stderr::note!(
+        "revoked the ticket {:08x}, the machines that have joined with it, and their results",
         ticket.0
-    ));
+    );
     holders.known.iter().try_for_each(|(peer, name)| revoke_member(*peer, name))?;
     for (peer, name) in &holders.unknown {
-        stderr::write_line(format_args!(
-            "mesh: {name} ({peer}) stays a member, because its certificate names no ticket"
-        ));
+        stderr::note!("{name} ({peer}) stays a member, because its certificate names no ticket");
     }
     if !holders.unknown.is_empty() {
-        stderr::write_line(
-            "hint: if one of them has joined with this ticket, run `mesh revoke` with its name",
+        stderr::hint!(
+            "if one of them has joined with this ticket, run `mesh revoke` with its name"
         );
     }
     Ok(())
@@ -53,10 +51,10 @@ fn revoke_member(revoked: PeerId, admin: &str) -> Result<(), CliError> {
     let roles = members::find(&revoked.to_string()).ok().map(|it| it.roles);
     let before = members::peers()?.members;
     request_node(&Request::Revoke(revoked))?;
-    stderr::write_line(format_args!("mesh: revoked {admin} ({revoked})"));
+    stderr::note!("revoked {admin} ({revoked})");
     if roles == Some(Roles::VOLUNTEER) {
-        stderr::write_line(
-            "hint: the ticket of a volunteer stays valid for others; `mesh withdraw` closes it",
+        stderr::hint!(
+            "the ticket of a volunteer stays valid for others; `mesh withdraw` closes it"
         );
     }
     if !roles.is_some_and(|it| it.include(Roles::ADMIN)) {
@@ -70,21 +68,15 @@ fn revoke_member(revoked: PeerId, admin: &str) -> Result<(), CliError> {
     excluded.retain(|MemberInfo { peer, name, is_ephemeral, .. }| {
         let is_admitted = *is_ephemeral || membership.as_ref().is_none_or(|it| it.has_sponsor(*peer, revoked));
         if !is_admitted {
-            stderr::write_line(format_args!(
-                "mesh: {name} ({peer}) is away until it meets an admin, because {admin} had renewed its certificate"
-            ));
+            stderr::note!("{name} ({peer}) is away until it meets an admin, because {admin} had renewed its certificate");
         }
         is_admitted
     });
     for MemberInfo { peer, name, .. } in &excluded {
-        stderr::write_line(format_args!(
-            "mesh: also excluded {name} ({peer}), which {admin} had admitted"
-        ));
+        stderr::note!("also excluded {name} ({peer}), which {admin} had admitted");
     }
     if !excluded.is_empty() {
-        stderr::write_line(format_args!(
-            "hint: to admit such a machine again, follow the advice of `mesh status` there"
-        ));
+        stderr::hint!("to admit such a machine again, follow the advice of `mesh status` there");
     }
     Ok(())
 }

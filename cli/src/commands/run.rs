@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal};
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -30,12 +29,12 @@ use super::output_writer::OutputWriter;
 use super::run_result::{RunResult, status};
 use super::{devices, image, recorded_run, run_guards, runtime, session, withheld};
 use crate::args::{RunArgs, SandboxArgs};
-use crate::config::{BuildSettings, Config};
+use crate::config::BuildSettings;
 use crate::error::CliError;
 use crate::output::{print_bytes, print_line, print_to_stderr};
 use crate::store::with_store;
 use crate::ui::BuildConsole;
-use crate::{exit, stderr};
+use crate::{environment, exit, stderr};
 
 /// Result of the command, from this run or from the memo.
 struct CommandResult {
@@ -59,7 +58,7 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
             _ => error,
         });
     }
-    let mut settings = BuildSettings::of(&Config::of_project()?, args.into());
+    let mut settings = BuildSettings::here(args)?;
     settings.send.obey();
     let console = session::console(&args.work, &settings, Some(&args.command))?;
     let events = console.events();
@@ -247,9 +246,7 @@ fn command_line(
         passed.extend(value.map(|value| (name, value)));
     }
     // A thunk can only name UTF-8, and models need only a few variables.
-    let environment = std::env::vars_os();
-    let environment = environment.filter_map(|(k, v)| Some((into_text(k)?, into_text(v)?)));
-    let mut environment: BTreeMap<String, String> = environment.collect();
+    let mut environment = BTreeMap::from_iter(environment::texts());
     environment.extend(passed.clone());
     let colour = io::stderr().is_terminal()
         && environment.get("TERM").is_some_and(|term| term != "dumb")
@@ -275,10 +272,6 @@ fn command_line(
         devices: devices.map_err(|reason| CliError::new(exit::UNAVAILABLE, reason))?,
         image,
     })
-}
-
-fn into_text(text: OsString) -> Option<String> {
-    text.into_string().ok()
 }
 
 pub(super) fn text(word: &OsStr) -> Result<String, CliError> {
@@ -351,12 +344,7 @@ async fn execute(
     }
     match (store.find_reduction(name)?, answer) {
         (Some(known), _) => Ok(CommandResult {
-            run: RunResult {
-                exit: Exit::Code(0),
-                stdout: known.stdout,
-                stderr: known.stderr,
-                usage: known.usage,
-            },
+            run: RunResult::from(&*known),
             outputs: known.outputs.clone(),
             reused: true,
         }),
@@ -418,10 +406,10 @@ fn finish(
     code: u8,
 ) -> Result<u8, CliError> {
     match result.run.exit {
-        Exit::TimedOut => stderr::write_line("mesh: the command exceeded its time limit"),
-        Exit::OutOfMemory => stderr::write_line("mesh: the command exceeded its memory limit"),
+        Exit::TimedOut => stderr::note!("the command exceeded its time limit"),
+        Exit::OutOfMemory => stderr::note!("the command exceeded its memory limit"),
         Exit::TooLarge(excess) => {
-            stderr::write_line(format_args!("mesh: the command failed: {excess}"))
+            stderr::note!("the command failed: {excess}")
         }
         Exit::Code(_) | Exit::Signal(_) => {}
     }
@@ -431,12 +419,10 @@ fn finish(
         if result.run.exit == Exit::TooLarge(Excess::Undeclared)
             || has_printed(store, result, &["Read-only file system"])
         {
-            stderr::write_line("hint: the command ran in a sandbox; name its outputs with -o");
+            stderr::hint!("the command ran in a sandbox; name its outputs with -o");
         }
         if has_printed(store, result, NO_NETWORK) {
-            stderr::write_line(format_args!(
-                "hint: a sandbox has no network; use `mesh run --network` without -i and -o"
-            ));
+            stderr::hint!("a sandbox has no network; use `mesh run --network` without -i and -o");
         }
     }
     let missing = missing(planned, result);
@@ -470,17 +456,13 @@ fn has_printed(store: &Store, result: &CommandResult, texts: &[&str]) -> bool {
 /// Prints hints on why the result may differ from that without mesh.
 pub(super) fn hints(planned: &PlannedCommand, misses_programs: bool) {
     for word in &planned.undeclared_inputs {
-        stderr::write_line(format_args!("hint: {word} was not given with -i"));
+        stderr::hint!("{word} was not given with -i");
     }
     if let Some(reason) = &planned.unmodelled {
-        stderr::write_line(format_args!(
-            "hint: the command had only the files that -i names: {reason}"
-        ));
+        stderr::hint!("the command had only the files that -i names: {reason}");
     }
     if misses_programs {
-        stderr::write_line(format_args!(
-            "hint: programs that the command starts need -i: -i \"$(command -v NAME)\""
-        ));
+        stderr::hint!("programs that the command starts need -i: -i \"$(command -v NAME)\"");
     }
 }
 
@@ -493,17 +475,15 @@ fn print_json(
 ) -> Result<(), CliError> {
     let mut outputs = Map::new();
     for output in &planned.outputs {
-        let path = String::from_utf8_lossy(output.path.as_os_str().as_bytes()).into_owned();
+        let path = output.path.to_string_lossy().into_owned();
         outputs.extend(result.outputs.get(&output.tag).map(|object| (path, json!(object))));
     }
-    let mut object = Map::from_iter([
-        ("thunk".to_owned(), json!(thunk)),
-        ("reused".to_owned(), json!(result.reused)),
-        ("outputs".to_owned(), Value::Object(outputs)),
-    ]);
-    object.extend(result.run.to_json(store)?);
-    object.insert("status".to_owned(), json!(code));
-    print_line(Value::Object(object))
+    let mut object = Value::Object(result.run.to_json(store)?);
+    object["thunk"] = json!(thunk);
+    object["reused"] = json!(result.reused);
+    object["outputs"] = Value::Object(outputs);
+    object["status"] = json!(code);
+    print_line(object)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Results of runs, as exit status and as JSON.
 
 use mesh_protocol::name::ValueName;
-use mesh_protocol::thunk::Usage;
+use mesh_protocol::thunk::{Reduction, Usage};
 use mesh_sandbox::{Exit, Outcome};
 use mesh_store::Store;
 use serde_json::{Map, Value, json};
@@ -41,6 +41,12 @@ impl From<&Outcome> for RunResult {
     fn from(outcome: &Outcome) -> Self {
         let Outcome { exit, stdout, stderr, usage, .. } = *outcome;
         Self { exit, stdout, stderr, usage }
+    }
+}
+
+impl From<&Reduction> for RunResult {
+    fn from(&Reduction { stdout, stderr, usage, .. }: &Reduction) -> Self {
+        Self { exit: Exit::Code(0), stdout, stderr, usage }
     }
 }
 

@@ -5,7 +5,7 @@
 mod unit;
 
 use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
@@ -16,8 +16,8 @@ use mesh_store::files;
 use self::unit::{MARK, Unit};
 use crate::args::ServiceInstallArgs;
 use crate::error::CliError;
-use crate::output::print_bytes;
-use crate::{exit, home, stderr};
+use crate::output::{self, print_bytes};
+use crate::{environment, exit, home, programs, stderr};
 
 /// Name of the unit of a user's first home.
 const FIRST: &str = "mesh";
@@ -37,29 +37,27 @@ pub(crate) fn install(args: &ServiceInstallArgs) -> Result<(), CliError> {
     let path = path(&name)?;
     is_there_and_ours(&path)?;
     write(&path, &text)?;
-    stderr::write_line(format_args!("mesh: wrote {}", path.display()));
+    stderr::note!("wrote {}", path.display());
     if name != FIRST {
-        stderr::write_line(
-            "hint: mesh.service runs the node of another home; this one needs its own port (`listen` in its settings)",
+        stderr::hint!(
+            "mesh.service runs the node of another home; this one needs its own port (`listen` in its settings)"
         );
     }
     if Membership::open(&home::directory()?)?.is_none() {
-        stderr::write_line(
-            "hint: this machine is not a member of a mesh yet; run `mesh join TICKET` once in a terminal",
+        stderr::hint!(
+            "this machine is not a member of a mesh yet; run `mesh join TICKET` once in a terminal"
         );
     }
     match systemctl(&["daemon-reload"]) {
         Some(_) => {
-            stderr::write_line(format_args!(
-                "hint: to start it now and at each login: systemctl --user enable --now {name}"
-            ));
-            stderr::write_line(
-                "hint: to keep it running while you are not logged in: loginctl enable-linger",
+            stderr::hint!(
+                "to start it now and at each login: systemctl --user enable --now {name}"
             );
+            stderr::hint!("to keep it running while you are not logged in: loginctl enable-linger");
         }
-        None => stderr::write_line(format_args!(
-            "hint: systemctl was not found; where systemd runs: systemctl --user enable --now {name}"
-        )),
+        None => stderr::hint!(
+            "systemctl was not found; where systemd runs: systemctl --user enable --now {name}"
+        ),
     }
     Ok(())
 }
@@ -77,14 +75,14 @@ pub(crate) fn uninstall() -> Result<(), CliError> {
     // systemctl cannot disable a unit whose file is missing.
     let ended = systemctl(&["disable", "--now", &format!("{name}.service")]);
     fs::remove_file(&path).map_err(CliError::io(&path))?;
-    stderr::write_line(format_args!("mesh: removed {}", path.display()));
+    stderr::note!("removed {}", path.display());
     match ended {
         Some(true) => drop(systemctl(&["daemon-reload"])),
-        Some(false) => stderr::write_line(
-            "hint: systemctl could not stop the service; if the node still runs, stop it with `mesh stop`",
+        Some(false) => stderr::hint!(
+            "systemctl could not stop the service; if the node still runs, stop it with `mesh stop`"
         ),
-        None => stderr::write_line(
-            "hint: systemctl was not found; if the node still runs, stop it with `mesh stop`",
+        None => stderr::hint!(
+            "systemctl was not found; if the node still runs, stop it with `mesh stop`"
         ),
     }
     Ok(())
@@ -92,7 +90,7 @@ pub(crate) fn uninstall() -> Result<(), CliError> {
 
 /// Has systemd start the node of the user's default home after a restart of the machine. Returns when it does so.
 pub(super) fn start_at_boot() -> Option<&'static str> {
-    std::env::var_os("MESH_HOME").is_none_or(|home| home.is_empty()).then_some(())?;
+    (!environment::is_set("MESH_HOME")).then_some(())?;
     if !systemctl(&["is-enabled", FIRST])? {
         let path = path(OF_DETACHED).ok()?;
         is_there_and_ours(&path).and_then(|_| write(&path, &text()?)).ok()?;
@@ -113,7 +111,7 @@ pub(super) fn start_at_boot() -> Option<&'static str> {
 
 /// Reverses [`start_at_boot`].
 pub(super) fn cancel_start_at_boot() {
-    let is_default = std::env::var_os("MESH_HOME").is_none_or(|home| home.is_empty());
+    let is_default = !environment::is_set("MESH_HOME");
     if let Some(path) =
         path(OF_DETACHED).ok().filter(|it| is_default && is_there_and_ours(it).unwrap_or(false))
     {
@@ -125,7 +123,7 @@ pub(super) fn cancel_start_at_boot() {
 
 /// Stops the unit of a detached node that has ended. A unit that is only disabled still repeats a start that has failed.
 pub(super) fn stop_detached() {
-    if std::env::var_os("MESH_HOME").is_some_and(|home| !home.is_empty()) {
+    if environment::is_set("MESH_HOME") {
         return;
     }
     systemctl(&["stop", OF_DETACHED]);
@@ -169,9 +167,9 @@ fn has_own_units() -> bool {
 }
 
 fn text() -> Result<String, CliError> {
-    let program = std::env::current_exe().map_err(CliError::io("/proc/self/exe"))?;
-    let set = |name| std::env::var_os(name).filter(|value| !value.is_empty());
-    let directories = VARIABLES.into_iter().filter_map(|name| Some((name, set(name)?)));
+    let program = programs::own()?;
+    let directories =
+        VARIABLES.into_iter().filter_map(|name| Some((name, environment::variable(name)?)));
     let mut environment = Vec::new();
     for (name, directory) in directories {
         let absolute = std::path::absolute(&directory).map_err(CliError::io(&directory))?;
@@ -231,10 +229,8 @@ fn is_there_and_ours(path: &Path) -> Result<bool, CliError> {
 fn write(path: &Path, text: &str) -> Result<(), CliError> {
     let directory = path.parent().unwrap_or(Path::new("/"));
     fs::create_dir_all(directory).map_err(CliError::io(directory))?;
-    let mut file = tempfile::NamedTempFile::new_in(directory).map_err(CliError::io(directory))?;
-    file.write_all(text.as_bytes()).map_err(CliError::io(path))?;
-    file.persist(path).map_err(|error| CliError::io(path)(error.error))?;
-    Ok(())
+    output::file::replace(path, 0o600, |file| file.write_all(text.as_bytes()))
+        .map_err(CliError::io(path))
 }
 
 /// Runs `systemctl --user`. Returns whether it succeeded, or `None` if it does not exist.

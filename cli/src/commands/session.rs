@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use mesh_protocol::sched::force::ForcePolicy;
 use mesh_runner::SessionOptions;
-use mesh_sandbox::BestEngine;
 use mesh_store::Store;
 use mesh_watch::process::signal::end_by;
 use mesh_watch::process::state::ignores;
@@ -31,15 +30,13 @@ pub(super) fn console(
     Ok(BuildConsole::new(Verbosity::of(settings.quiet.value), account))
 }
 
-/// Starts the best engine that the settings allow, and reports one that is weaker than sandboxes.
+/// Starts the engine, and reports one that is weaker than sandboxes.
 pub(super) fn options(
     store: &Store,
     settings: &BuildSettings,
     console: &BuildConsole,
 ) -> Result<SessionOptions, CliError> {
-    let engine = BestEngine::start(store.clone(), settings.sandbox()).map_err(|error| {
-        CliError::new(exit::UNAVAILABLE, error).hint("`mesh doctor` shows the cause")
-    })?;
+    let engine = settings.start_engine(store)?;
     engine.fallback_note().iter().for_each(|note| console.note(note));
     finish_on_signals(store, console)?;
     let policy = ForcePolicy { keep_going: settings.keep_going.value, ..ForcePolicy::default() };

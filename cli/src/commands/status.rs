@@ -1,6 +1,6 @@
 //! `mesh status`
 
-use mesh_node::control::{NodeStatus, PeerStatus, Reply, Request, ask};
+use mesh_node::control::{NodeStatus, PeerStatus, Request};
 use mesh_node::records::CopyCounts;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::sharing::Rest;
@@ -8,8 +8,7 @@ use serde_json::{Value, json};
 
 use crate::args::JsonArgs;
 use crate::error::CliError;
-use crate::home;
-use crate::node::{members, no_node_error, node_status};
+use crate::node::{members, no_node_error, node_status, query};
 use crate::output::print_line;
 use crate::text::{counted, size, time_until};
 
@@ -21,7 +20,8 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
         return Err(no_node_error());
     };
     let details = members::details()?.unwrap_or_default();
-    let rest = rest()?.filter(|_| status.held.is_some());
+    let rest = query!(Request::Rest => Rest).ok().flatten().flatten();
+    let rest = rest.filter(|_| status.held.is_some());
     status.held = rest.as_ref().map(|rest| rest.reason).or(status.held);
     if args.json {
         let mut json = json(&status);
@@ -44,14 +44,6 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
         .chain(copies)
         .chain(warnings)
         .try_for_each(print_line)
-}
-
-/// Returns the details of the reason why the node accepts no thunks.
-fn rest() -> Result<Option<Rest>, CliError> {
-    Ok(match ask(&home::directory()?, &Request::Rest) {
-        Ok(Some(Reply::Rest(rest))) => rest,
-        _ => None,
-    })
 }
 
 /// Returns the words that follow the reason.

@@ -17,7 +17,7 @@ pub(crate) fn run() -> Result<(), CliError> {
         return Err(no_node_error());
     }
     if let Some(warning) = take_last_warning(&home) {
-        stderr::write_line(format_args!("mesh: warning: {warning}"));
+        stderr::note!("warning: {warning}");
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use mesh_protocol::wire::admission::{Ticket, TicketError};
 
 use crate::args::{JsonArgs, WithdrawArgs};
 use crate::error::CliError;
-use crate::node::{request_node, valid_tickets};
+use crate::node::{self, request_node, valid_tickets};
 use crate::output::print_line;
 use crate::text::time_until;
 use crate::{exit, stderr};
@@ -19,7 +19,7 @@ pub(crate) fn list(args: &JsonArgs) -> Result<(), CliError> {
         return print_line(serde_json::Value::from_iter(tickets.iter().map(json)));
     }
     if tickets.is_empty() {
-        stderr::write_line("mesh: this node has no valid tickets; `mesh invite` creates one");
+        stderr::note!("this node has no valid tickets; `mesh invite` creates one");
     }
     tickets.iter().try_for_each(|ticket| print_line(line(ticket)))
 }
@@ -35,17 +35,13 @@ pub(crate) fn withdraw(args: &WithdrawArgs) -> Result<(), CliError> {
     let is_meant = |ticket: &&TicketInfo| {
         meant.len() >= DIGITS_MIN && ticket.ticket.to_string().starts_with(&meant)
     };
-    let found: Vec<&TicketInfo> = tickets.iter().filter(is_meant).collect();
-    let [ticket] = found[..] else {
-        let text = match found.len() {
-            0 => format!("this node has no valid ticket {text:?}"),
-            count => format!("{count} tickets match {text:?}"),
-        };
-        return Err(CliError::new(exit::NOT_FOUND, text)
-            .hint("`mesh tickets` lists the tickets; the first 4 digits of an id are enough"));
-    };
+    let none = format!("this node has no valid ticket {text:?}");
+    let ticket =
+        node::only(tickets.iter().filter(is_meant), ("ticket", &text), none).map_err(|it| {
+            it.hint("`mesh tickets` lists the tickets; the first 4 digits of an id are enough")
+        })?;
     request_node(&Request::Withdraw(ticket.ticket))?;
-    stderr::write_line(format_args!("mesh: ticket {} is no longer valid", ticket.ticket));
+    stderr::note!("ticket {} is no longer valid", ticket.ticket);
     Ok(())
 }
 

@@ -7,7 +7,7 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
-use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -17,18 +17,17 @@ use mesh_node::net::membership::Membership;
 use mesh_node::records::CopyCounts;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Roles, Ticket};
-use mesh_store::files;
 use rustix::process::{Signal, getpid, kill_process};
 
 use super::job_home::is_of_no_member;
 use super::{detach, stop};
 use crate::args::{WorkArgs, spelling};
 use crate::config::{self, BuildFlags, BuildSettings, Config, Origin};
-use crate::environment::TICKET_VARIABLE;
+use crate::environment::{self, TICKET_VARIABLE};
 use crate::error::CliError;
 use crate::node::members;
 use crate::text::counted;
-use crate::{exit, home, stderr};
+use crate::{exit, home, programs, stderr};
 
 /// Default name of a job. The admin appends the id of the ticket.
 pub(super) const NAME: &str = "ci@";
@@ -62,17 +61,17 @@ pub(super) fn has_empty_secret() -> bool {
     let is_empty = std::env::var_os(TICKET_VARIABLE).is_some_and(|it| it.is_empty())
         && home::directory().is_ok_and(|it| is_of_no_member(&it));
     if is_empty {
-        stderr::write_line(format_args!("mesh: {TICKET_VARIABLE} is empty, so this runs alone"));
+        stderr::note!("{TICKET_VARIABLE} is empty, so this runs alone");
     }
     is_empty
 }
 
 /// Returns the ticket of this job; `None` if this is no job.
 pub(super) fn ticket(flags: BuildFlags) -> Result<Option<Ticket>, CliError> {
-    let Some(text) = std::env::var_os(TICKET_VARIABLE).filter(|it| !it.is_empty()) else {
+    let Some(text) = environment::variable(TICKET_VARIABLE) else {
         return Ok(None);
     };
-    let is_local = BuildSettings::of(&Config::of_project()?, flags).local.value;
+    let is_local = BuildSettings::here(flags)?.local.value;
     if is_local || Membership::open(&home::directory()?)?.is_some() {
         return Ok(None);
     }
@@ -91,16 +90,14 @@ pub(crate) fn run(work: &WorkArgs, start: &Path) -> Result<Option<u8>, CliError>
         return Ok(None);
     };
     let visit = Visit::begin(&ticket, start)?;
-    let own = std::env::current_exe().map_err(CliError::io("/proc/self/exe"))?;
+    let own = programs::own()?;
     let words = spelling::expanded(&Vec::from_iter(std::env::args_os()));
     let words = words.into_iter().skip(1).skip_while(|word| word == WITH_PARENT);
     let mut command = Command::new(&own);
     command.arg0("mesh").arg(WITH_PARENT).args(words).current_dir(start);
     let ended = command.env_remove(TICKET_VARIABLE).status().map_err(CliError::io(&own));
     visit.end();
-    let ended = ended?;
-    let code = ended.code().or(ended.signal().map(|number| i32::from(exit::SIGNALLED) + number));
-    Ok(Some(code.and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::INTERNAL)))
+    Ok(Some(mesh_recorder::child::code_of(ended?)))
 }
 
 /// One command's share of the node.
@@ -115,7 +112,7 @@ impl Visit {
     /// Keeps the node from ending, if one runs.
     fn attend() -> Result<Self, CliError> {
         let home = home::directory()?;
-        let lock = open(&home, COMMANDS)?;
+        let lock = home::open_lock(&home.join(COMMANDS))?;
         // It waits for a node that is ending.
         lock.lock_shared().map_err(CliError::io(home.join(COMMANDS)))?;
         Ok(Self { has_node: is_running(&home), home, lock })
@@ -163,7 +160,7 @@ impl Visit {
         start: &Path,
         stays: bool,
     ) -> Result<(), CliError> {
-        let (home, turn) = (&self.home, open(&self.home, START)?);
+        let (home, turn) = (&self.home, home::open_lock(&self.home.join(START))?);
         // Commands that start together must not wait for an absent admin one after another.
         let has_waited = turn.try_lock().is_err();
         turn.lock().map_err(CliError::io(home.join(START)))?;
@@ -174,7 +171,7 @@ impl Visit {
         }
         match (self.has_node, has_waited) {
             (true, _) if stays => {
-                stderr::write_line("mesh: this job shares the node of another one")
+                stderr::note!("this job shares the node of another one")
             }
             (true, _) => {}
             (false, true) => {
@@ -182,7 +179,7 @@ impl Visit {
             }
             (false, false) => {
                 if !stays {
-                    open(home, ENDS_WITH_LAST)?;
+                    home::open_lock(&home.join(ENDS_WITH_LAST))?;
                 }
                 detach::start_with_ticket(home, words, start, (ticket, JOIN_PATIENCE), stays)?;
                 self.has_node = true;
@@ -229,16 +226,16 @@ pub(super) fn stop(home: &Path) -> Result<bool, CliError> {
     }
     let visit = Visit::attend()?;
     hand_over(home, true);
-    open(home, ENDS_WITH_LAST)?;
+    home::open_lock(&home.join(ENDS_WITH_LAST))?;
     if !visit.release() {
-        stderr::write_line("mesh: the node ends with the last command that uses it");
+        stderr::note!("the node ends with the last command that uses it");
     }
     Ok(true)
 }
 
 /// Ends this node when it should end with its last command, and that is gone.
 pub(super) fn follow_commands(home: &Path) -> Result<(), CliError> {
-    let (lock, mark) = (open(home, COMMANDS)?, home.join(ENDS_WITH_LAST));
+    let (lock, mark) = (home::open_lock(&home.join(COMMANDS))?, home.join(ENDS_WITH_LAST));
     let follow = move || {
         // Once a runner has removed the home, no `mesh stop` can reach this node.
         let is_homeless = || lock.metadata().is_ok_and(|it| it.nlink() == 0);
@@ -260,21 +257,13 @@ pub(super) fn clear_mark(home: &Path) {
     }
 }
 
-fn open(home: &Path, name: &str) -> Result<File, CliError> {
-    files::create_private_directory(home).map_err(CliError::io(home))?;
-    files::open_lock(&home.join(name)).map_err(CliError::io(home.join(name)))
-}
-
 fn is_running(home: &Path) -> bool {
     // Trying its lock could keep a node from starting.
     !matches!(ask(home, &Request::Peers), Ok(None))
 }
 
 fn warn_of_failure(error: &CliError) {
-    stderr::write_line(format_args!(
-        "mesh: warning: cannot join with {TICKET_VARIABLE}, so this runs alone: {}",
-        error.text()
-    ));
+    stderr::note!("warning: cannot join with {TICKET_VARIABLE}, so this runs alone: {error}");
 }
 
 fn meet_members() {
@@ -304,7 +293,7 @@ fn hand_over(home: &Path, is_last: bool) {
     let mut counts = attempt();
     if is_last && counts.is_some_and(|it| it.alone.is_some_and(|it| it > 0)) && !has_keeper() {
         let seconds = ABSENCE.as_secs();
-        stderr::write_line(format_args!("mesh: waiting up to {seconds} s for a member to return"));
+        stderr::note!("waiting up to {seconds} s for a member to return");
         let begun = Instant::now();
         while begun.elapsed() < ABSENCE && is_running(home) && !has_keeper() {
             std::thread::sleep(LOOK_EVERY);
@@ -314,14 +303,12 @@ fn hand_over(home: &Path, is_last: bool) {
     match counts {
         Some(CopyCounts { kept: 0, alone: Some(_), .. }) => {}
         Some(CopyCounts { kept, alone: Some(0), .. }) => {
-            stderr::write_line(format_args!("mesh: handed over {}", counted(kept, "result")));
+            stderr::note!("handed over {}", counted(kept, "result"));
         }
-        Some(CopyCounts { alone, waiting, .. }) => stderr::write_line(format_args!(
-            "mesh: warning: no member has taken {}",
+        Some(CopyCounts { alone, waiting, .. }) => stderr::note!(
+            "warning: no member has taken {}",
             counted(alone.unwrap_or(waiting), "result")
-        )),
-        None => stderr::write_line(
-            "mesh: warning: the node has ended before it handed over its results",
         ),
+        None => stderr::note!("warning: the node has ended before it handed over its results"),
     }
 }

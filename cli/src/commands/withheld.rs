@@ -10,10 +10,11 @@ use mesh_protocol::name::ThunkName;
 use mesh_recorder::{private_files, root_of};
 use mesh_store::privacy::{Naming, Privacy};
 use mesh_store::{Store, files};
+use percent_encoding::percent_decode_str;
 use serde_json::json;
 
 use crate::args::{VariableArgs, WithheldArgs};
-use crate::config::{BuildFlags, BuildSettings, Config, SendSettings};
+use crate::config::{BuildFlags, BuildSettings, SendSettings};
 use crate::error::CliError;
 use crate::home;
 use crate::output::print_line;
@@ -55,7 +56,7 @@ fn secret_of(
 }
 
 pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
-    let settings = BuildSettings::of(&Config::of_project()?, BuildFlags::default());
+    let settings = BuildSettings::here(BuildFlags::default())?;
     let rule = settings.send.rule(&VariableArgs::default())?;
     settings.send.obey();
     let mut inquiry = Privacy::of_store(&home::directory()?.join("store")).inquiry();
@@ -134,22 +135,9 @@ fn parts_of(text: &str) -> Vec<String> {
     let mut parts = Vec::from_iter(text.split("\\n").map(str::to_owned));
     let login = text.split_once("://").and_then(|(_, address)| address.rsplit_once('@'));
     if let Some((_, password)) = login.and_then(|(login, _)| login.split_once(':')) {
-        parts.extend([password.to_owned(), percent_decoded(password)]);
+        parts.extend([password.into(), percent_decode_str(password).decode_utf8_lossy().into()]);
     }
     parts
-}
-
-fn percent_decoded(text: &str) -> String {
-    let mut pieces = text.split('%');
-    let mut bytes = Vec::from(pieces.next().unwrap_or_default());
-    for piece in pieces {
-        let code = piece.split_at_checked(2);
-        match code.and_then(|(code, rest)| Some((u8::from_str_radix(code, 16).ok()?, rest))) {
-            Some((byte, rest)) => bytes.extend([byte].into_iter().chain(rest.bytes())),
-            None => bytes.extend(std::iter::once(b'%').chain(piece.bytes())),
-        }
-    }
-    String::from_utf8_lossy_owned(bytes)
 }
 
 fn has_variables(path: &Path) -> bool {

@@ -1,7 +1,6 @@
 //! `mesh xargs`: turns arguments into the options of [`Xargs`], and prints its results.
 
 use std::ffi::{OsStr, OsString};
-use std::fmt;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read, Seek, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -21,7 +20,7 @@ use crate::args::XargsArgs;
 use crate::error::CliError;
 use crate::output::print_bytes;
 use crate::record::summary::{Counts, Unit};
-use crate::text::{counted, escaped, line_of};
+use crate::text::{escaped, line_of};
 use crate::ui::{JobLine, Verbosity};
 use crate::views::closing;
 use crate::{exit, output, stderr};
@@ -78,7 +77,7 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
     let withheld = super::pool::withheld_note(&options.rule);
     let runtime = runtime::start()?;
     let mut runner = runtime.block_on(Runner::open(store, options))?;
-    let verbosity = if args.quiet && !args.bar { Verbosity::Quiet } else { Verbosity::Normal };
+    let verbosity = Verbosity::of(args.quiet && !args.bar);
     let mut view =
         View { args, line: JobLine::new(verbosity), begin: Instant::now(), percent: None };
     let ended = runtime.block_on(xargs.execute((&mut runner, stage), model, log, &mut view));
@@ -95,9 +94,7 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
     });
     let summary = account.finish(store, code.as_ref().map_or_else(CliError::code, |code| *code))?;
     if !args.quiet && code.is_ok() {
-        let seconds = summary.elapsed.as_secs_f64();
-        let line = format!("{}, {seconds:.1} s", Totals(summary.steps()));
-        let lines = closing::lines(&summary, code.as_ref().ok().copied(), line);
+        let lines = closing::of_commands(&summary, code.as_ref().ok().copied());
         super::pool::note_all(lines.into_iter().chain(withheld));
     }
     code
@@ -140,9 +137,7 @@ fn options_of(args: &XargsArgs, is_resumed: bool) -> Result<XargsOptions, CliErr
         (Some(replaced), _) => {
             if let Some(text) = left_alone(command, replaced).filter(|_| !args.quiet) {
                 let replaced = escaped(replaced);
-                stderr::write_line(format_args!(
-                    "mesh: -I replaces only {replaced}, so {text} stays as it is"
-                ));
+                stderr::note!("-I replaces only {replaced}, so {text} stays as it is");
             }
         }
     }
@@ -312,19 +307,6 @@ fn job_log(path: &Path, args: &XargsArgs, is_resumed: bool) -> Result<JobLog, Cl
     Ok(JobLog::new(file, path, appends.then_some(skip))?)
 }
 
-pub(super) struct Totals(pub(super) Counts);
-
-impl fmt::Display for Totals {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counts { run, reused, failed, elsewhere: remote } = self.0;
-        write!(f, "{}, {run} run, {reused} reused", counted(run + reused, "command"))?;
-        if remote > 0 {
-            write!(f, ", {remote} by other members")?;
-        }
-        if failed > 0 { write!(f, ", {failed} failed") } else { Ok(()) }
-    }
-}
-
 /// Prints results and progress.
 struct View<'a> {
     args: &'a XargsArgs,
@@ -356,7 +338,7 @@ impl Printer for View<'_> {
 
 impl View<'_> {
     fn draw(&mut self, counts: Counts, running: usize, left: Option<u64>) {
-        let state = format_args!("{}, {running} running", Totals(counts));
+        let state = format_args!("{counts}, {running} running");
         let Some(left) = left else { return self.line.draw(state) };
         let seconds = self.begin.elapsed().as_secs_f64() / counts.run.max(1) as f64 * left as f64;
         let state = format!("{state}, {left} left, about {seconds:.0} s");

@@ -1,18 +1,22 @@
 //! Settings in effect: flags override the environment, which overrides the file, which overrides defaults.
 
+use std::path::{Path, PathBuf};
+
 use mesh_node::driver::Offload;
 use mesh_node::net::swarm::{RelayLimits, SwarmConfig};
 use mesh_node::node::{NodeOptions, cores};
 use mesh_node::owner::OwnerOptions;
 use mesh_node::transfer::CapOptions;
 use mesh_protocol::sched::policy_name::PolicyNames;
-use mesh_sandbox::{SandboxOptions, huge_pages};
+use mesh_sandbox::{BestEngine, SandboxOptions, huge_pages};
+use mesh_store::Store;
 use mesh_supervisor::ExecutionResources;
 use tracing_subscriber::filter::Targets;
 
 use super::file::Config;
 use super::flags::BuildFlags;
 use super::setting::{Origin, Row, Setting};
+use super::sources::common_root;
 use super::table::{
     BuildSettings, JoinSettings, LISTEN, MachineSettings, SendSettings, StoreSettings,
 };
@@ -46,10 +50,10 @@ pub(crate) fn store(config: &Config, quota_flag: Option<u64>) -> StoreSettings {
 pub(crate) fn warn_of_tiny_sizes<'a>(rows: impl IntoIterator<Item = &'a Row>) {
     for Row { key, value, origin, .. } in rows.into_iter().filter(|row| row.is_size) {
         if let Some(bytes @ 1..TINY_BYTES) = value.as_u64() {
-            stderr::write_line(format_args!(
-                "mesh: warning: {key} ({origin}) is only {bytes} B; a size without a unit counts \
+            stderr::note!(
+                "warning: {key} ({origin}) is only {bytes} B; a size without a unit counts \
                  bytes, and M or G after it counts MiB or GiB"
-            ));
+            );
         }
     }
 }
@@ -146,6 +150,26 @@ impl BuildSettings {
     pub(crate) fn of(config: &Config, flags: BuildFlags) -> Self {
         let machine = MachineSettings::resolve(&config.keys, None, None);
         Self::resolve(&config.keys.build, flags, SendSettings::of(config), machine)
+    }
+
+    /// Reads those of this home, and of the project around the working directory.
+    pub(crate) fn here(flags: impl Into<BuildFlags>) -> Result<Self, CliError> {
+        Ok(Self::of(&Config::of_project()?, flags.into()))
+    }
+
+    /// Returns the root of the project that is built in a directory, if it is not that of version control.
+    pub(crate) fn root_for(&self, directory: &Path) -> Option<PathBuf> {
+        self.root
+            .value
+            .clone()
+            .or_else(|| self.map_paths.value.is_on().then(|| common_root(directory))?)
+    }
+
+    /// Starts the best engine that the settings allow.
+    pub(crate) fn start_engine(&self, store: &Store) -> Result<BestEngine, CliError> {
+        BestEngine::start(store.clone(), self.sandbox()).map_err(|error| {
+            CliError::new(exit::UNAVAILABLE, error).hint("`mesh doctor` shows the cause")
+        })
     }
 
     /// Returns true if recorded commands stay on this machine. `--remote-only` overrides `build.local` for them.

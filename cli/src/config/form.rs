@@ -20,8 +20,8 @@ use super::setting::Setting;
 use super::syntax::{self, choice, number, parsed, text, texts};
 use crate::args::{
     ANNOUNCED, CIRCUITS, Cap, ENGINES, GuestPriority, IdleExit, Metrics, PERCENT_MAX,
-    RELAYED_MEMBERS, RelayRate, SLOTS, multiaddress, parse_disk_cap, parse_idle_exit,
-    parse_rate_cap, parse_size, parse_span,
+    RELAYED_MEMBERS, SLOTS, multiaddress, parse_disk_cap, parse_idle_exit, parse_rate_cap,
+    parse_relay_cap, parse_size, parse_span,
 };
 use crate::logging;
 
@@ -113,14 +113,14 @@ forms! {
     };
     LogFilter: String = |it| text(it, logging::FILTER_FORM, |filter| logging::filter(filter).is_some());
     Engine: EngineChoice = |it| choice(it, &ENGINES),
-        write: |it| json!(ENGINES.iter().find(|(_, engine)| engine == it).map(|(name, _)| name));
+        write: |it| word(it, &ENGINES);
     IsolationLevel: Isolation = |it| choice(it, &Isolation::ALL);
     Placement: PlacementName = |it| choice(it, &PlacementName::ALL),
         write: |it| json!(it.name());
     Speculation: SpeculationName = |it| choice(it, &SpeculationName::ALL),
         write: |it| json!(it.name());
     Priority: GuestPriority = |it| choice(it, &GuestPriority::ALL),
-        write: |it| json!(it.to_string());
+        write: |it| word(it, &GuestPriority::ALL);
     View: u32 = |it| number(it, limits::VIEW_MIN as u64..=limits::VIEW_MAX as u64);
     Slots: u32 = |it| number(it, SLOTS);
     Percent: u32 = |it| number(it, 0..=u64::from(PERCENT_MAX));
@@ -128,8 +128,8 @@ forms! {
     Circuits: u32 = |it| number(it, CIRCUITS);
     Size: u64 = |it| parsed(it, r#"bytes, or text such as "8G", "1.5 GiB" or "500MB""#, parse_size),
         is_size: true;
-    RelayCap: RelayRate = |it| parsed(it, r#""unlimited", or a rate such as "20 Mbit/s""#, str::parse),
-        write: |it| json!(it.to_string());
+    RelayCap: Cap = |it| parsed(it, r#""unlimited", or a rate such as "20 Mbit/s""#, parse_relay_cap),
+        write: |it| cap(*it, "B/s");
     RateCap: Cap = |it| parsed(it, r#""unlimited", or a rate such as "20 Mbit/s""#, parse_rate_cap),
         write: |it| cap(*it, "B/s");
     DiskCap: Cap = |it| parsed(it, r#""unlimited", or a size such as "5G""#, parse_disk_cap),
@@ -191,4 +191,8 @@ forms! {
 
 fn cap(Cap(cap): Cap, unit: &str) -> serde_json::Value {
     json!(cap.map_or("unlimited".to_owned(), |number| format!("{number} {unit}")))
+}
+
+fn word<T: PartialEq>(value: &T, words: &[(&str, T)]) -> serde_json::Value {
+    json!(words.iter().find(|(_, meaning)| meaning == value).map(|(word, _)| word))
 }

@@ -37,7 +37,7 @@ pub(crate) use effective::{log_filter, name, store, warn_of_tiny_sizes};
 pub(crate) use file::Config;
 pub(crate) use flags::BuildFlags;
 pub(crate) use setting::{Origin, Row};
-pub(crate) use sources::{beside as sources_beside, common_root};
+pub(crate) use sources::beside as sources_beside;
 pub(crate) use table::{BuildSettings, JoinSettings, SendSettings};
 pub(crate) use variables::{CALL_VARIABLES, ENGINE_VARIABLE, is_remote_only, must_rerun};
 

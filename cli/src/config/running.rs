@@ -18,9 +18,10 @@ use serde_json::Value;
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixListener;
 
-use super::variables::{ENGINE_VARIABLE, PRIORITY, is_set};
+use super::variables::{ENGINE_VARIABLE, PRIORITY};
 use super::{Config, JoinSettings, Row, store};
 use crate::args::JoinArgs;
+use crate::environment::is_set;
 use crate::error::CliError;
 use crate::{exit, home};
 

@@ -9,7 +9,7 @@ pub(crate) fn beside(directory: &Path) -> Option<PathBuf> {
 }
 
 /// Returns the directory that contains a build directory and its sources, if they lie beside each other.
-pub(crate) fn common_root(directory: &Path) -> Option<PathBuf> {
+pub(super) fn common_root(directory: &Path) -> Option<PathBuf> {
     let (sources, directory) = (beside(directory)?, directory.canonicalize().ok()?);
     let common = sources.ancestors().find(|it| directory.starts_with(it))?;
     common.parent().is_some().then(|| common.to_owned())

@@ -18,7 +18,7 @@ use super::form::{self, Checked, Form};
 use super::section::{Keys, section};
 use super::setting::{Key, Origin, Row, Setting, flag, list_flag, negated_flag};
 use super::variables::{self, NO_BIND, PREFER, REMOTE_ONLY};
-use crate::args::{Cap, GuestPriority, IdleExit, JoinArgs, Metrics, RelayRate};
+use crate::args::{Cap, GuestPriority, IdleExit, JoinArgs, Metrics};
 use crate::logging;
 
 /// Default addresses to listen on.
@@ -183,7 +183,7 @@ section! {
     }
     "relay-rate" => relay_rate: RelayCap {
         given: flag(args.reach.relay_rate),
-        default: RelayRate(RelayLimits::default().bytes_per_s),
+        default: Cap(RelayLimits::default().bytes_per_s),
         page: [
             "`--relay-rate`",
             r#"a [rate](#sizes-times-and-rates) from 100 kbit/s, or `"unlimited"`"#,

@@ -4,8 +4,9 @@ use mesh_protocol::disclosure::Names;
 use mesh_protocol::sched::policy_name;
 
 use super::setting::{Key, Origin, Setting};
+use crate::environment::is_set;
 use crate::error::CliError;
-use crate::exit;
+use crate::{environment, exit};
 
 /// Environment variable that has the effect of `--no-bind`, with any value but the empty one.
 pub(super) const NO_BIND: &str = "MESH_NO_BIND";
@@ -36,10 +37,6 @@ pub(crate) fn must_rerun() -> bool {
     is_set(RECACHE)
 }
 
-pub(super) fn is_set(variable: &str) -> bool {
-    std::env::var_os(variable).is_some_and(|value| !value.is_empty())
-}
-
 /// Returns true if `MESH_REMOTE_ONLY` is set.
 pub(crate) fn is_remote_only() -> bool {
     is_set(REMOTE_ONLY)
@@ -52,7 +49,7 @@ pub(super) fn implied<T>(name: &'static str, value: T) -> Key<T> {
 
 /// Returns the text of a variable, if it is set.
 pub(super) fn text<T: From<String>>(name: &'static str) -> Key<T> {
-    implied(name, std::env::var(name).ok()?.into())
+    implied(name, environment::text(name)?.into())
 }
 
 /// Returns the choice that a variable makes, if it is set.
@@ -60,7 +57,7 @@ pub(super) fn choice<T: Copy>(
     name: &'static str,
     choices: &[(&'static str, T)],
 ) -> Result<Key<T>, CliError> {
-    let Some(word) = std::env::var_os(name).filter(|it| !it.is_empty()) else { return Ok(None) };
+    let Some(word) = environment::variable(name) else { return Ok(None) };
     let value = policy_name::find(choices, &word.to_string_lossy())
         .map_err(|error| CliError::new(exit::DATA, format_args!("{name}: {error}")))?;
     Ok(Some(Setting { value, origin: Origin::Environment(name) }))
@@ -68,7 +65,7 @@ pub(super) fn choice<T: Copy>(
 
 /// Returns the exact list of the variables that travel, if one is set.
 pub(super) fn exact_list() -> Result<Key<Vec<String>>, CliError> {
-    let Some(list) = std::env::var_os(SEND_ENV).filter(|it| !it.is_empty()) else {
+    let Some(list) = environment::variable(SEND_ENV) else {
         return Ok(None);
     };
     let value = Vec::from_iter(list.to_string_lossy().split(',').map(|it| it.trim().to_owned()));

@@ -11,7 +11,7 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Isolation;
 use mesh_protocol::wire::admission::{Cohort, PeerRegistry as _, Roles, TicketId};
 
-use super::{request_node, unexpected_reply, valid_tickets};
+use super::{no_node_error, query, unexpected_reply, valid_tickets};
 use crate::config::{self, BuildSettings};
 use crate::error::CliError;
 use crate::text::Names;
@@ -19,10 +19,7 @@ use crate::{exit, home};
 
 /// Returns this machine's node and the members that it knows.
 pub(crate) fn peers() -> Result<Peers, CliError> {
-    match request_node(&Request::Peers)? {
-        Reply::Peers(peers) => Ok(peers),
-        _ => Err(unexpected_reply()),
-    }
+    query!(Request::Peers => Peers)?.ok_or_else(no_node_error)
 }
 
 /// Returns the details of this machine's membership; `None` if it has none.
@@ -96,7 +93,7 @@ pub(crate) fn preferred_in(settings: &BuildSettings) -> Result<Option<PeerId>, C
 }
 
 /// Returns the member that `--prefer` names, or `None` for this machine, which is first anyway.
-pub(crate) fn preferred(meant: &str) -> Result<Option<PeerId>, CliError> {
+fn preferred(meant: &str) -> Result<Option<PeerId>, CliError> {
     match find(meant) {
         Err(_) if peers().is_ok_and(|own| names_member(meant, own.own, &own.name)) => Ok(None),
         found => found.map(|member| Some(member.peer)),
@@ -147,19 +144,10 @@ pub(crate) fn find_known(meant: &str) -> Result<(PeerId, String), CliError> {
     only(all, meant)
 }
 
-fn only<T>(mut all: Vec<T>, meant: &str) -> Result<T, CliError> {
-    match (all.pop(), all.len()) {
-        (Some(member), 0) => Ok(member),
-        (found, others) => {
-            let count = others + usize::from(found.is_some());
-            let text = match count {
-                0 => format!("no member named {meant:?}"),
-                _ => format!("{count} members match {meant:?}"),
-            };
-            Err(CliError::new(exit::NOT_FOUND, text)
-                .hint("`mesh peers` lists the members; of an id, the first 8 digits are enough"))
-        }
-    }
+fn only<T>(all: Vec<T>, meant: &str) -> Result<T, CliError> {
+    let hint = "`mesh peers` lists the members; of an id, the first 8 digits are enough";
+    super::only(all, ("member", meant), format!("no member named {meant:?}"))
+        .map_err(|it| it.hint(hint))
 }
 
 /// Returns a warning for work that should run only on other members, if there are none.

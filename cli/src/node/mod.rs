@@ -2,11 +2,24 @@
 
 pub(crate) mod members;
 
-use mesh_node::control::{NodeStatus, Reply, Request, TicketInfo, ask};
+use mesh_node::control::{NodeStatus, ObjectLocations, Reply, Request, TicketInfo, ask};
 use mesh_protocol::wire::records::RecordKey;
 
 use crate::error::CliError;
+use crate::text::counted;
 use crate::{exit, home};
+
+/// Like [`try_node`], and returns the content of the one kind of reply that fits the request.
+macro_rules! query {
+    ($request:expr => $kind:ident) => {
+        $crate::node::try_node(&$request).and_then(|reply| match reply {
+            Some(mesh_node::control::Reply::$kind(content)) => Ok(Some(content)),
+            Some(_) => Err($crate::node::unexpected_reply()),
+            None => Ok(None),
+        })
+    };
+}
+pub(crate) use query;
 
 /// Sends a request to this machine's node. Fails if no node runs or if it refuses.
 pub(crate) fn request_node(request: &Request) -> Result<Reply, CliError> {
@@ -30,11 +43,7 @@ pub(crate) fn try_node(request: &Request) -> Result<Option<Reply>, CliError> {
 
 /// Returns the status of this machine's node, or `None` if no node runs.
 pub(crate) fn node_status() -> Result<Option<NodeStatus>, CliError> {
-    match try_node(&Request::Status)? {
-        Some(Reply::Status(status)) => Ok(Some(*status)),
-        Some(_) => Err(unexpected_reply()),
-        None => Ok(None),
-    }
+    Ok(query!(Request::Status => Status)?.map(|status| *status))
 }
 
 /// Returns the error for a reply that does not fit its request.
@@ -52,8 +61,24 @@ pub(crate) fn fetch_by_node(key: RecordKey) -> Result<bool, CliError> {
 
 /// Returns the tickets that are still valid.
 pub(crate) fn valid_tickets() -> Result<Vec<TicketInfo>, CliError> {
-    match request_node(&Request::Tickets)? {
-        Reply::Tickets(tickets) => Ok(tickets),
-        _ => Err(unexpected_reply()),
-    }
+    query!(Request::Tickets => Tickets)?.ok_or_else(no_node_error)
+}
+
+/// Asks this machine's node where something is. Returns `None` if no node runs.
+pub(crate) fn find_by_node(key: RecordKey) -> Result<Option<ObjectLocations>, CliError> {
+    query!(Request::Find(key) => Whereabouts)
+}
+
+/// Returns the only one of the members, jobs or tickets that a text matches. `none` is the message if there is none.
+pub(crate) fn only<T>(
+    found: impl IntoIterator<Item = T>,
+    (noun, meant): (&str, &str),
+    none: String,
+) -> Result<T, CliError> {
+    let text = match <[T; 1]>::try_from(Vec::from_iter(found)) {
+        Ok([one]) => return Ok(one),
+        Err(all) if all.is_empty() => none,
+        Err(all) => format!("{} match {meant:?}", counted(all.len(), noun)),
+    };
+    Err(CliError::new(exit::NOT_FOUND, text))
 }

@@ -9,6 +9,9 @@ use std::path::Path;
 use super::is_stream;
 use crate::error::CliError;
 
+/// Mode of a file whose readers the umask decides.
+pub(crate) const SHARED: u32 = 0o666;
+
 /// Has `fill` write the content of a file. A regular file is replaced when its content is complete, or not at all.
 /// Symbolic links, pipes and devices stay what they are.
 pub(crate) fn write(
@@ -21,7 +24,7 @@ pub(crate) fn write(
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let written = match fs::symlink_metadata(&target) {
         Ok(found) if !found.is_file() => create(path).and_then(|mut file| fill(&mut file)),
-        _ => replace(&target, fill),
+        _ => replace(&target, SHARED, fill),
     };
     written.map_err(CliError::io(path))
 }
@@ -45,9 +48,14 @@ pub(crate) fn open(path: &Path, options: &OpenOptions) -> io::Result<File> {
     })
 }
 
-fn replace(path: &Path, fill: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
+/// Replaces a file at once with one that has this mode, less the umask.
+pub(crate) fn replace(
+    path: &Path,
+    mode: u32,
+    fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<()> {
     let mut builder = tempfile::Builder::new();
-    builder.permissions(Permissions::from_mode(0o666));
+    builder.permissions(Permissions::from_mode(mode));
     let directory = path.with_file_name(".");
     // Otherwise, the error would name the temporary file.
     directory.metadata()?;

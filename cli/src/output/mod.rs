@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::path::Path;
 
-use crate::error::CliError;
+use crate::error::{CliError, tolerating};
 use crate::text::inert;
 
 /// Returns true for `-`, which stands for standard input or output.
@@ -44,10 +44,11 @@ fn print_with(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<()
 
 /// Writes output of a program to standard error. Succeeds if the reader is gone.
 pub(crate) fn print_to_stderr(bytes: &[u8]) -> Result<(), CliError> {
-    match io::stderr().write_all(bytes) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(CliError::io("standard error")(error))
-        }
-        _ => Ok(()),
-    }
+    let written = io::stderr().write_all(bytes);
+    tolerating(io::ErrorKind::BrokenPipe, written).map_err(CliError::io("standard error"))
+}
+
+/// Returns the directory that contains a file, which is `.` for a plain name.
+pub(crate) fn directory_of(file: &Path) -> &Path {
+    file.parent().filter(|parent| !parent.is_empty()).unwrap_or(Path::new("."))
 }

@@ -139,11 +139,31 @@ impl Counts {
     }
 }
 
+/// Formats those of commands: `3 commands, 2 run, 1 reused`.
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Counts { run, reused, failed, elsewhere: remote } = *self;
+        write!(f, "{}, {run} run, {reused} reused", counted(run + reused, "command"))?;
+        if remote > 0 {
+            write!(f, ", {remote} by other members")?;
+        }
+        if failed > 0 { write!(f, ", {failed} failed") } else { Ok(()) }
+    }
+}
+
+/// Returns the entry for a name, unless the table has `length_max` others.
+pub(crate) fn entry_within<'a, T: Default>(
+    all: &'a mut BTreeMap<String, T>,
+    name: &str,
+    length_max: usize,
+) -> Option<&'a mut T> {
+    (all.len() < length_max || all.contains_key(name))
+        .then(|| all.entry(name.to_owned()).or_default())
+}
+
 /// Counts a reason, unless there are too many others.
 pub(crate) fn add_reason(reasons: &mut BTreeMap<String, u64>, reason: &str, count: u64) {
-    if reasons.len() < REASONS_KEPT || reasons.contains_key(reason) {
-        *reasons.entry(reason.to_owned()).or_default() += count;
-    }
+    entry_within(reasons, reason, REASONS_KEPT).into_iter().for_each(|it| *it += count);
 }
 
 /// Totals of a session. Each tool call counts once, even if its thunk had several names.
@@ -281,8 +301,7 @@ impl Summary {
 
     /// Returns the counts of a tool, unless there are too many tools.
     pub(super) fn tool(&mut self, tool: &str) -> Option<&mut ToolCounts> {
-        let has_room = self.tools.len() < TOOLS_KEPT || self.tools.contains_key(tool);
-        has_room.then(|| self.tools.entry(tool.to_owned()).or_default())
+        entry_within(&mut self.tools, tool, TOOLS_KEPT)
     }
 
     /// Returns the lines that follow the closing line: why steps stayed on this machine, or came back to it.
@@ -333,20 +352,27 @@ impl Summary {
         notes
     }
 
-    /// Returns the reasons for local calls, each on a line that fits into a terminal: the most frequent ones with
-    /// their numbers, or with the command if there was only one. Leaves out probes, and failed steps, whose errors the tools have
-    /// printed.
-    fn local_reasons(&self) -> Vec<String> {
+    /// Returns the reasons for local calls, the most frequent first, each with the number of its calls and the first
+    /// one. Leaves out probes, and the calls whose sandboxes have failed unless it `lists_failed`.
+    pub(crate) fn calls_by_reason(&self, lists_failed: bool) -> Vec<(&str, (u64, &LocalCall))> {
+        let is_listed = |call: &&LocalCall| match call.cause {
+            LocalCause::Probe => false,
+            LocalCause::SandboxFailed => lists_failed,
+            _ => true,
+        };
         let mut reasons: BTreeMap<&str, (u64, &LocalCall)> = BTreeMap::new();
-        for call in self
-            .calls
-            .iter()
-            .filter(|call| !matches!(call.cause, LocalCause::Probe | LocalCause::SandboxFailed))
-        {
-            reasons.entry(&call.reason).or_insert((0, call)).0 += 1;
+        for call in self.calls.iter().filter(is_listed) {
+            reasons.entry(call.kind()).or_insert((0, call)).0 += 1;
         }
-        let mut sorted: Vec<_> = reasons.into_iter().collect();
+        let mut sorted = Vec::from_iter(reasons);
         sorted.sort_by_key(|(_, (count, _))| std::cmp::Reverse(*count));
+        sorted
+    }
+
+    /// Returns the reasons for local calls, each on a line that fits into a terminal: the most frequent ones with
+    /// their numbers, or with the command if there was only one. Leaves out failed steps, whose errors the tools have printed.
+    fn local_reasons(&self) -> Vec<String> {
+        let sorted = self.calls_by_reason(false);
         let more = sorted.len().saturating_sub(REASONS_SHOWN);
         let line = |(reason, (count, call)): (&str, (u64, &LocalCall))| {
             let mut line = match count {
@@ -366,8 +392,10 @@ impl Summary {
         };
         let mut lines: Vec<String> = sorted.into_iter().take(REASONS_SHOWN).map(line).collect();
         if more > 0 {
-            let plural = if more == 1 { "" } else { "s" };
-            lines.push(format!("{more} more reason{plural} for local calls: see `mesh stats`"));
+            lines.push(format!(
+                "{} for local calls: see `mesh stats`",
+                counted(more, "more reason")
+            ));
         }
         lines
     }
@@ -377,37 +405,28 @@ impl Summary {
 /// two figures, so that further ones stand between them.
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let plural = if self.thunks == 1 { "" } else { "s" };
-        write!(f, "{} thunk{plural}, {} run, ", self.thunks, self.executed)?;
+        write!(f, "{}, {} run, ", counted(self.thunks, "thunk"), self.executed)?;
         let (runs, peers) = self.elsewhere();
         if peers > 0 {
-            let plural = if peers == 1 { "" } else { "s" };
-            write!(f, "{runs} on {peers} peer{plural}, ")?;
+            write!(f, "{runs} on {}, ", counted(peers, "peer"))?;
         }
         write!(f, "{} reused, ", self.reused)?;
         // A step that the mesh knows runs nevertheless if its result turns out to be path-bound.
         let learned = self.learned.values().sum::<u64>();
-        if learned > 0 {
-            write!(f, "{learned} of them known to the mesh, ")?;
-        }
-        if self.failed > 0 {
-            write!(f, "{} failed, ", self.failed)?;
-        }
-        if self.retried > 0 {
-            write!(f, "{} retried, ", self.retried)?;
-        }
-        if self.checked > 0 {
-            write!(f, "{} checked, ", self.checked)?;
-        }
-        if self.speculated > 0 {
-            write!(f, "{} speculated, ", self.speculated)?;
+        let rare = [
+            (learned, "of them known to the mesh"),
+            (self.failed, "failed"),
+            (self.retried, "retried"),
+            (self.checked, "checked"),
+            (self.speculated, "speculated"),
+        ];
+        for (count, what) in rare.into_iter().filter(|(count, _)| *count > 0) {
+            write!(f, "{count} {what}, ")?;
         }
         let path_bound: u64 = self.path_bound.values().sum();
         if path_bound > 0 {
-            match self.path_advice() {
-                Some(hint) => write!(f, "{path_bound} path-bound ({hint}), ")?,
-                None => write!(f, "{path_bound} path-bound, ")?,
-            }
+            let advice = self.path_advice().map_or_default(|it| format!(" ({it})"));
+            write!(f, "{path_bound} path-bound{advice}, ")?;
         }
         if self.watched > 0 {
             write!(f, "{} watched ({} reused), ", self.watched, self.watched_reused)?;

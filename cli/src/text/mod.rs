@@ -5,7 +5,8 @@ mod description;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fmt::{Display, Write as _};
-use std::time::{SystemTime, UNIX_EPOCH};
+
+use crate::environment;
 
 pub(crate) use self::description::{command_line, describe, is_source, printable, with_file_names};
 
@@ -61,8 +62,7 @@ pub(crate) fn size(bytes: u64) -> String {
 
 /// Formats the time until a moment in seconds since 1970, such as `3 h`.
 pub(crate) fn time_until(moment_s: u64) -> String {
-    let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    match moment_s.saturating_sub(now_s) / 60 {
+    match moment_s.saturating_sub(environment::now().as_secs()) / 60 {
         minutes @ 0..120 => format!("{minutes} min"),
         minutes @ 120..2880 => format!("{} h", minutes / 60),
         minutes => format!("{} d", minutes / (24 * 60)),

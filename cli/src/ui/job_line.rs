@@ -1,6 +1,6 @@
 //! One line of progress on a terminal, for commands that run many others.
 
-use std::io::{self, IsTerminal};
+use std::io;
 
 use super::screen::Screen;
 use super::{TerminalMode, Verbosity};
@@ -10,7 +10,7 @@ pub(crate) struct JobLine(Option<Screen>);
 
 impl JobLine {
     pub(crate) fn new(verbosity: Verbosity) -> Self {
-        let is_live = TerminalMode::of_environment(verbosity).live && io::stderr().is_terminal();
+        let is_live = TerminalMode::of_environment(verbosity).live;
         Self(is_live.then(|| Screen::new(Box::new(io::stderr()))))
     }
 

@@ -69,10 +69,16 @@ struct TerminalMode {
 }
 
 impl TerminalMode {
-    /// Reads the mode from `NO_COLOR` and `TERM`.
+    /// Reads the mode from `NO_COLOR`, `TERM` and the streams.
     fn of_environment(verbosity: Verbosity) -> Self {
         let variable = |name| std::env::var_os(name);
-        Self::of(verbosity, variable("NO_COLOR").as_deref(), variable("TERM").as_deref())
+        let mode =
+            Self::of(verbosity, variable("NO_COLOR").as_deref(), variable("TERM").as_deref());
+        Self {
+            live: mode.live && io::stderr().is_terminal(),
+            stdout: io::stdout().is_terminal(),
+            ..mode
+        }
     }
 
     fn of(verbosity: Verbosity, no_color: Option<&OsStr>, term: Option<&OsStr>) -> Self {
@@ -113,10 +119,8 @@ struct ConsoleState {
 impl BuildConsole {
     pub(crate) fn new(verbosity: Verbosity, account: Account) -> Self {
         let mode = TerminalMode::of_environment(verbosity);
-        let live = mode.live && io::stderr().is_terminal();
-        let mode = TerminalMode { live, stdout: io::stdout().is_terminal(), ..mode };
         let console = Self::with(mode, account, Box::new(io::stderr()));
-        if live {
+        if mode.live {
             console.start_ticker();
         }
         console
@@ -164,9 +168,7 @@ impl BuildConsole {
 
     /// Writes `mesh: …` on a line of its own.
     pub(crate) fn note(&self, text: impl Display) {
-        if self.0.mode.verbosity == Verbosity::Normal {
-            self.0.screen.lock().print_line(&inert(format_args!("mesh: {text}\n")));
-        }
+        self.0.note(text);
     }
 
     /// Writes the closing line of a session that has forced thunks.
@@ -226,6 +228,12 @@ impl ConsoleShared {
         self.sharers.load(Ordering::SeqCst) > 0
     }
 
+    fn note(&self, text: impl Display) {
+        if self.mode.verbosity == Verbosity::Normal {
+            self.screen.lock().print_line(&inert(format_args!("mesh: {text}\n")));
+        }
+    }
+
     fn on_event(&self, now: Instant, event: &Event) {
         // These change nothing that is shown.
         if matches!(event, Event::PlanningBegan | Event::PlanningEnded | Event::LocalCallEnded(_)) {
@@ -258,11 +266,7 @@ impl ConsoleShared {
                 new.map(|it| format!("retrying a step: {}", it.reason)).chain(state.news.drain(..)),
             )
         });
-        if self.mode.verbosity == Verbosity::Normal {
-            news.iter().for_each(|line| {
-                self.screen.lock().print_line(&inert(format_args!("mesh: {line}\n")))
-            });
-        }
+        news.iter().for_each(|line| self.note(line));
     }
 
     fn draw(&self, now: Instant, (columns, rows): (usize, usize)) {

@@ -3,7 +3,7 @@
 //! On a terminal, a live block at the end shows the thunks that run for other members, and messages appear
 //! above it. Only the drawing thread waits for the terminal. Elsewhere, there are only messages.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -31,10 +31,10 @@ struct NodeConsoleShared {
 impl NodeConsole {
     pub(crate) fn new() -> Self {
         let mode = TerminalMode::of_environment(Verbosity::Normal);
-        let mode = TerminalMode { live: mode.live && io::stderr().is_terminal(), ..mode };
         let console = Self::with(mode, Box::new(io::stderr()));
         if mode.live {
-            *console.0.ticker.lock() = Ticker::start(&console.0, NodeConsoleShared::draw_now);
+            *console.0.ticker.lock() =
+                Ticker::start(&console.0, |it| it.draw(Instant::now(), size()));
         }
         console
     }
@@ -86,10 +86,6 @@ impl NodeConsole {
 }
 
 impl NodeConsoleShared {
-    fn draw_now(&self) {
-        self.draw(Instant::now(), size());
-    }
-
     fn draw(&self, now: Instant, (columns, rows): (usize, usize)) {
         self.print_news();
         let block = render(&self.work.lock(), now, columns, self.colour);

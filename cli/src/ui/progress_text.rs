@@ -15,7 +15,7 @@ pub(super) const STEPS_SHOWN: usize = 8;
 
 pub(super) const BOLD: &str = "\x1b[1m";
 pub(super) const RED: &str = "\x1b[1;31m";
-pub(super) const DIM: &str = "\x1b[2m";
+const DIM: &str = "\x1b[2m";
 const PLAIN: &str = "\x1b[0m";
 
 /// Formats the live block: lines that end in `\n` and are narrower than `width`. The block is empty until
@@ -40,13 +40,16 @@ pub(super) fn render(
     let style = if state.counts().failed > 0 { RED } else { BOLD };
     push_line(&mut block, &fraction(state), &status(state, now), width, colour.then_some(style));
     for Run { time, description, peer, .. } in state.runs.running().into_iter().take(STEPS_SHOWN) {
-        let age = format!("{:>6.1}s", now.saturating_duration_since(time.start).as_secs_f64());
         let name =
             peer.map(|peer| names.get(&peer).map_or_else(|| peer.short(), |name| printable(name)));
         let place = name.map_or_default(|name| format!(" {name}:"));
-        let room = width.saturating_sub(1 + columns(&age) + columns(&place) + 1);
-        let rest = format!("{place} {}", with_file_names(description, room));
-        push_line(&mut block, &age, &rest, width, colour.then_some(DIM));
+        push_step(
+            &mut block,
+            now.saturating_duration_since(time.start),
+            (&place, description),
+            width,
+            colour,
+        );
     }
     block
 }
@@ -100,6 +103,20 @@ fn rate(state: &Record, now: Instant) -> Option<f64> {
 fn clock(time: Duration) -> String {
     let seconds = time.as_secs();
     format!("{}:{:02}:{:02}", seconds / 3600, seconds / 60 % 60, seconds % 60)
+}
+
+/// Adds the line of a step that has run for `age`. Its description loses directories if it is too long.
+pub(super) fn push_step(
+    block: &mut String,
+    age: Duration,
+    (place, description): (&str, &str),
+    width: usize,
+    colour: bool,
+) {
+    let age = format!("{:>6.1}s", age.as_secs_f64());
+    let room = width.saturating_sub(1 + columns(&age) + columns(place) + 1);
+    let rest = format!("{place} {}", with_file_names(description, room));
+    push_line(block, &age, &rest, width, colour.then_some(DIM));
 }
 
 /// Adds a line with `head`, in an optional style, and `rest`, cut to the width.

@@ -10,8 +10,8 @@ use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::sharing::SharingLimit;
 
-use super::progress_text::{BOLD, DIM, RED, STEPS_SHOWN, push_line};
-use crate::text::{describe, with_file_names};
+use super::progress_text::{BOLD, RED, STEPS_SHOWN, push_line, push_step};
+use crate::text::{counted, describe};
 
 /// Maximum number of lines that wait for the terminal. Further lines replace the oldest.
 const NEWS_MAX: usize = 1024;
@@ -83,9 +83,7 @@ pub(super) fn render(work: &ServedWork, now: Instant, width: usize, colour: bool
     let mut running: Vec<&ServedThunk> = work.running.values().collect();
     running.sort_by_key(|running| running.since);
     for ServedThunk { since, text } in running.into_iter().take(STEPS_SHOWN) {
-        let age = format!("{:>6.1}s", now.saturating_duration_since(*since).as_secs_f64());
-        let text = with_file_names(text, width.saturating_sub(age.len() + 2));
-        push_line(&mut block, &age, &format!(" {text}"), width, colour.then_some(DIM));
+        push_step(&mut block, now.saturating_duration_since(*since), ("", text), width, colour);
     }
     block
 }
@@ -96,9 +94,7 @@ fn status(work: &ServedWork) -> String {
     if work.failed > 0 {
         text += &format!("  {} without result", work.failed);
     }
-    let members = work.members.len();
-    text += &format!("  {members} member{} connected", if members == 1 { "" } else { "s" });
-    text
+    text + &format!("  {} connected", counted(work.members.len(), "member"))
 }
 
 #[cfg(test)]

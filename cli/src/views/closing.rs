@@ -15,7 +15,7 @@ use std::io::{self, IsTerminal};
 use mesh_events::LocalCause;
 
 use crate::node::members;
-use crate::record::summary::{Counts, LocalCall, Summary, Unit};
+use crate::record::summary::{Counts, Summary, Unit};
 use crate::text::{Names, counted, duration, escaped, name_in, with_file_names};
 
 /// Maximum number of reasons why steps were not cacheable: on a terminal, and in the log of a build.
@@ -39,6 +39,15 @@ pub(crate) fn lines(summary: &Summary, code: Option<u8>, for_scripts: impl Displ
         true => Closing::new(summary, code).lines(),
         false => [for_scripts.to_string()].into_iter().chain(summary.notes()).collect(),
     }
+}
+
+/// Returns those of a session of commands.
+pub(crate) fn of_commands(summary: &Summary, code: Option<u8>) -> Vec<String> {
+    lines(
+        summary,
+        code,
+        format_args!("{}, {:.1} s", summary.steps(), summary.elapsed.as_secs_f64()),
+    )
 }
 
 pub(crate) struct Closing<'a> {
@@ -175,17 +184,7 @@ impl<'a> Closing<'a> {
 
     /// Returns what has kept steps from the cache or from other machines. `more` shows the reasons beyond the limit.
     fn obstacles(&self, limit: usize, more: &str) -> Vec<String> {
-        let mut reasons: BTreeMap<&str, (u64, &LocalCall)> = BTreeMap::new();
-        let is_listed = |call: &&LocalCall| match call.cause {
-            LocalCause::Probe => false,
-            LocalCause::SandboxFailed => self.has_succeeded,
-            _ => true,
-        };
-        for call in self.summary.calls.iter().filter(is_listed) {
-            reasons.entry(call.kind()).or_insert((0, call)).0 += 1;
-        }
-        let mut reasons = Vec::from_iter(reasons);
-        reasons.sort_by_key(|(_, (count, _))| Reverse(*count));
+        let reasons = self.summary.calls_by_reason(self.has_succeeded);
         let mut lines =
             Vec::from_iter(reasons.iter().take(limit).map(|(reason, (count, call))| {
                 let others = if *count > 1 { ", …" } else { "" };
@@ -216,7 +215,7 @@ mod tests {
     use mesh_protocol::time::Span;
 
     use super::*;
-    use crate::record::summary::Share;
+    use crate::record::summary::{LocalCall, Share};
 
     fn shown(summary: &Summary, has_succeeded: bool) -> Vec<String> {
         let names = [(PeerId([1; 32]).to_string(), "lab".to_owned())].into();

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use mesh_node::control::PeerStatus;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::time::Span;
 use serde::Serialize;
 
 use super::sent::Sent;
 use crate::error::CliError;
 use crate::node::node_status;
+use crate::output::directory_of;
 use crate::record::elapsed::Parts;
 use crate::record::idle::IdleCause;
 use crate::record::summary::{Counts, LocalCall, Retry, Summary, Unit, WatchedCall};
@@ -226,13 +228,13 @@ impl Report {
             watched_calls: summary.watched_calls.clone(),
             local_count: summary.local,
             local: summary.calls.clone(),
-            wall_ms: milliseconds(summary.elapsed),
+            wall_ms: Span::from(summary.elapsed).ms(),
             cpu_ms: summary.cpu_time.ms(),
-            infer_ms: milliseconds(infer),
+            infer_ms: Span::from(infer).ms(),
             bytes_in,
             bytes_out,
             memory_peak_bytes: mesh_watch::process::state::memory_peak_bytes(),
-            own_cpu_ms: milliseconds(mesh_watch::process::state::own_cpu_time()),
+            own_cpu_ms: Span::from(mesh_watch::process::state::own_cpu_time()).ms(),
         }
     }
 
@@ -249,10 +251,6 @@ pub(super) fn write_json(path: &Path, value: &impl Serialize) -> Result<(), CliE
     output::file::write(path, |file| writeln!(file, "{json}"))
 }
 
-fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
 /// Checks that a report and a trace can be written before the work starts, because it may take hours.
 pub(crate) fn check_destinations(paths: [Option<&Path>; 2]) -> Result<(), CliError> {
     if let [Some(report), Some(trace)] = paths
@@ -263,8 +261,7 @@ pub(crate) fn check_destinations(paths: [Option<&Path>; 2]) -> Result<(), CliErr
         return Err(CliError::new(exit::USAGE, "--report and --trace name the same file"));
     }
     for path in paths.into_iter().flatten() {
-        let parent = path.parent().filter(|parent| !parent.is_empty());
-        let directory = parent.unwrap_or(Path::new("."));
+        let directory = directory_of(path);
         let found = std::fs::metadata(directory).map_err(CliError::io(directory))?;
         if !found.is_dir() || path.is_dir() {
             let text = format!("cannot write to {}", path.display());

@@ -2,10 +2,10 @@
 
 use std::fs;
 
-use mesh_protocol::time::Span;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::exit;
 use crate::record::saving::Alone;
 
 fn report() -> Report {

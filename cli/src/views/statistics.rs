@@ -1,25 +1,22 @@
 //! The totals of all sessions in this home, for `mesh stats`.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::{File, TryLockError};
 use std::io;
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use mesh_node::records::{STATISTICS_BYTES as FILE_BYTES, STATISTICS_FILE as FILE};
 use mesh_protocol::wire::cache_use::MissCause;
 use mesh_store::files;
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
-use crate::home;
 use crate::record::elapsed::Parts;
 use crate::record::saving::Speeds;
-use crate::record::summary::{Counts, Summary, ToolCounts, Unit, add_reason};
+use crate::record::summary::{Counts, Summary, ToolCounts, Unit, add_reason, entry_within};
 use crate::text::{escaped, saving_text, size};
+use crate::{environment, home, json};
 
 /// Names of further files in the home.
 const LOCK: &str = "statistics.lock";
@@ -112,18 +109,13 @@ pub(crate) struct StoreSize {
 
 impl Statistics {
     pub(crate) fn read(home: &Path) -> Self {
-        read(&home.join(FILE))
-    }
-
-    fn begin(&mut self) {
-        if self.since_s == 0 {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH);
-            self.since_s = now.map_or(0, |now| now.as_secs());
-        }
+        json::read(&home.join(FILE), FILE_BYTES)
     }
 
     fn add(&mut self, summary: &Summary, builds: u64) {
-        self.begin();
+        if self.since_s == 0 {
+            self.since_s = environment::now().as_secs();
+        }
         self.builds += builds;
         self.saved_ms = self.saved_ms.saturating_add(summary.saved_ms());
         self.time_ms = self.time_ms + summary.parts.in_ms();
@@ -160,8 +152,7 @@ impl Statistics {
             add_reason(&mut self.watched, &watched.call.reason, 1);
         }
         for (tool, added) in &summary.tools {
-            if self.tools.len() < TOOLS_MAX || self.tools.contains_key(tool) {
-                let counts = self.tools.entry(tool.clone()).or_default();
+            if let Some(counts) = entry_within(&mut self.tools, tool, TOOLS_MAX) {
                 counts.run += added.run;
                 counts.reused += added.reused;
                 counts.local += added.local;
@@ -239,8 +230,8 @@ fn lock(path: &Path) -> io::Result<File> {
     const PAUSE: Duration = Duration::from_millis(10);
     let file = files::open_lock(path)?;
     for _ in 0..TRIES {
-        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-            Err(Errno::WOULDBLOCK) => std::thread::sleep(PAUSE),
+        match file.try_lock() {
+            Err(TryLockError::WouldBlock) => std::thread::sleep(PAUSE),
             locked => return Ok(locked.map(|()| file)?),
         }
     }
@@ -254,18 +245,7 @@ pub(crate) fn update(change: impl FnOnce(&mut Statistics)) -> Result<(), CliErro
     let _lock = lock(&locked).map_err(CliError::io(&locked))?;
     let mut statistics = Statistics::read(&home);
     change(&mut statistics);
-    replace(&path, &statistics).map_err(CliError::io(&path))
-}
-
-/// Replaces a file at once.
-fn replace(path: &Path, content: &impl Serialize) -> io::Result<()> {
-    let fresh = path.with_extension("new");
-    fs::write(&fresh, serde_json::to_vec(content)?).and_then(|()| fs::rename(&fresh, path))
-}
-
-/// Reads a file. A missing or damaged one counts as empty: nothing depends on these numbers.
-fn read<T: Default + DeserializeOwned>(path: &Path) -> T {
-    serde_json::from_slice(&files::read(path, FILE_BYTES).unwrap_or_default()).unwrap_or_default()
+    json::write(&path, &statistics).map_err(CliError::io(&path))
 }
 
 /// Adds a session to the totals.
@@ -276,12 +256,12 @@ pub(super) fn add(summary: &Summary, is_build: bool) -> Result<(), CliError> {
 /// Calls `measure` with the speeds that this home knows, and stores what it changes.
 pub(super) fn with_speeds<T>(measure: impl FnOnce(&mut Speeds) -> T) -> T {
     let Ok(home) = home::directory() else { return measure(&mut Speeds::default()) };
-    let known: Speeds = read(&home.join(SPEEDS));
+    let known: Speeds = json::read(&home.join(SPEEDS), FILE_BYTES);
     let mut speeds = known.clone();
     let result = measure(&mut speeds);
     if speeds != known {
         // Otherwise, the next session measures them again.
-        let _ = lock(&home.join(LOCK)).and_then(|_lock| replace(&home.join(SPEEDS), &speeds));
+        let _ = lock(&home.join(LOCK)).and_then(|_lock| json::write(&home.join(SPEEDS), &speeds));
     }
     result
 }

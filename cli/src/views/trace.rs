@@ -14,9 +14,9 @@ use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::sched::estimate::Kind;
 use mesh_protocol::sched::history::{History, Step};
 use mesh_protocol::thunk::{InputMode, OutputObject, Source, Thunk};
+use mesh_protocol::time::Span;
 use mesh_protocol::tree::{Tree, TreeEntry};
 use mesh_store::Store;
-use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::lease_times::{self, Clocks, Lease, LeaseTimings};
@@ -57,7 +57,7 @@ pub(crate) struct Trace {
     trees: BTreeSet<usize>,
     /// Numbers of the objects directly in each tree.
     contents: BTreeMap<usize, Vec<usize>>,
-    events: Vec<TraceEvent>,
+    events: Vec<Value>,
 }
 
 /// A completed run. Times are in microseconds since the start of the build.
@@ -112,36 +112,9 @@ impl Objects {
     }
 }
 
-/// An event of the format. Times are in microseconds since the start of the build.
-#[derive(Debug, Serialize)]
-struct TraceEvent {
-    #[serde(with = "mesh_protocol::shared")]
-    name: Arc<str>,
-    cat: &'static str,
-    ph: &'static str,
-    ts: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    dur: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    id2: Option<LocalId>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    s: Option<&'static str>,
-    pid: usize,
-    tid: usize,
-    args: Value,
-}
-
-/// Id that connects events of one machine: the first 17 characters of a thunk's name. With a plain `id`,
-/// viewers draw the events outside of all machines.
-#[derive(Debug, Serialize)]
-struct LocalId {
-    local: String,
-}
-
-impl TraceEvent {
-    fn new(pid: usize, cat: &'static str, name: Arc<str>, ph: &'static str, ts: u64) -> Self {
-        Self { name, cat, ph, ts, dur: None, id2: None, s: None, pid, tid: 0, args: json!({}) }
-    }
+/// Returns an event of the format, by its category and name. `ts` is in microseconds since the start of the build.
+fn event(pid: usize, (cat, name): (&str, &str), ph: &str, ts: u64, args: Value) -> Value {
+    json!({ "name": name, "cat": cat, "ph": ph, "ts": ts, "pid": pid, "tid": 0, "args": args })
 }
 
 impl Trace {
@@ -162,18 +135,17 @@ impl Trace {
     }
 
     pub(super) fn add(&mut self, now: Instant, entry: &Entry) {
-        match entry {
-            Entry::Run(run) => self.add_run(run),
-            Entry::ReusedThunk(name) => {
-                self.instant(now, ("reused", "memo"), json!({ "thunk": name }))
-            }
-            Entry::ReusedCommand(argv) => {
-                self.instant(now, ("reused", "memo"), json!({ "argv": argv }))
-            }
+        let (kind, args) = match entry {
+            Entry::Run(run) => return self.add_run(run),
+            Entry::ReusedThunk(name) => (("memo", "reused"), json!({ "thunk": name })),
+            Entry::ReusedCommand(argv) => (("memo", "reused"), json!({ "argv": argv })),
             Entry::Local(argv, reason) => {
-                self.instant(now, ("local", "local"), json!({ "argv": argv, "reason": reason }))
+                (("local", "local"), json!({ "argv": argv, "reason": reason }))
             }
-        }
+        };
+        let mut instant = event(HERE, kind, "i", self.micros(now), args);
+        instant["s"] = json!("p");
+        self.events.push(instant);
     }
 
     fn add_run(&mut self, run: &Run) {
@@ -253,15 +225,8 @@ impl Trace {
         number
     }
 
-    /// Records an event without duration, by its name and category.
-    fn instant(&mut self, now: Instant, (name, cat): (&str, &'static str), args: Value) {
-        let event = TraceEvent::new(HERE, cat, name.into(), "i", self.micros(now));
-        self.events.push(TraceEvent { s: Some("p"), args, ..event });
-    }
-
     fn micros(&self, at: Instant) -> u64 {
-        let since = at.saturating_duration_since(self.began);
-        u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+        Span::from(at.saturating_duration_since(self.began)).us()
     }
 
     /// Records the contents of the trees that the store has.
@@ -300,7 +265,7 @@ impl Trace {
         for (at, name) in std::iter::once("this machine".to_owned()).chain(names).enumerate() {
             self.draw(HERE + at, name, node, &mut events);
         }
-        events.extend(self.events.iter().map(|event| json!(event)));
+        events.extend(self.events.iter().cloned());
         json!({
             "displayTimeUnit": "ms",
             "otherData": {
@@ -329,9 +294,10 @@ impl Trace {
         let mut rows = Vec::new();
         for ((begin, end), times, run) in runs {
             run.draw_stages(begin, times, events);
-            let event = TraceEvent::new(pid, run.cat, Arc::clone(&run.description), "X", begin);
-            let (dur, tid) = (Some(end.saturating_sub(begin)), row(&mut rows, begin, end));
-            events.push(json!(TraceEvent { dur, tid, args: run.args.clone(), ..event }));
+            let mut drawn = event(pid, (run.cat, &run.description), "X", begin, run.args.clone());
+            drawn["dur"] = json!(end.saturating_sub(begin));
+            drawn["tid"] = json!(row(&mut rows, begin, end));
+            events.push(drawn);
         }
         let label = |what: &str, row: usize, name: String| json!({ "name": what, "ph": "M", "pid": pid, "tid": row, "args": { "name": name } });
         events.push(label("process_name", 0, name));
@@ -350,19 +316,16 @@ impl Trace {
 /// give each name a row.
 fn span(
     pid: usize,
-    (cat, name): (&'static str, &str),
+    kind: (&str, &str),
     (thunk, what): (ThunkName, &str),
     (from, to): (u64, u64),
     events: &mut Vec<Value>,
 ) {
-    for (ph, ts) in [("b", from), ("e", to)] {
-        let id2 = Some(LocalId { local: thunk.to_string()[..17].to_owned() });
-        let args = if ph == "b" { json!({ "what": what }) } else { json!({}) };
-        events.push(json!(TraceEvent {
-            id2,
-            args,
-            ..TraceEvent::new(pid, cat, name.into(), ph, ts)
-        }));
+    for (ph, ts, args) in [("b", from, json!({ "what": what })), ("e", to, json!({}))] {
+        let mut edge = event(pid, kind, ph, ts, args);
+        // This connects the two. With a plain `id`, viewers draw them outside of all machines.
+        edge["id2"] = json!({ "local": thunk.to_string()[..17] });
+        events.push(edge);
     }
 }
 

@@ -39,10 +39,9 @@ async fn serve(server: &Server, store: &Store, port: Option<u16>) -> Result<(), 
     let Server { executor, workspace, slots, .. } = server;
     let directory =
         std::path::absolute(home::directory()?.join(DIRECTORY)).map_err(CliError::io("."))?;
-    files::create_private_directory(&directory).map_err(CliError::io(&directory))?;
     let socket = directory.join(&Digest::of(workspace.as_os_str().as_encoded_bytes()).hex()[..12]);
     let path = socket.with_extension("token");
-    let mut file = files::open_lock(&path).map_err(CliError::io(&path))?;
+    let mut file = home::open_lock(&path)?;
     if file.try_lock().is_err() {
         return Err(CliError::new(
             exit::UNAVAILABLE,

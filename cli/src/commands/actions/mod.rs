@@ -10,16 +10,13 @@ use std::time::Duration;
 
 use mesh_executor::Executor;
 use mesh_runner::{Actions, Reach, workers};
-use mesh_sandbox::BestEngine;
 use mesh_store::Store;
 use tokio::runtime::Runtime;
 
-use super::xargs::Totals;
 use super::{image, pool, runtime};
 use crate::args::{ActionArgs, PoolArgs, VariableArgs};
-use crate::config::{BuildSettings, Config};
+use crate::config::BuildSettings;
 use crate::error::CliError;
-use crate::exit;
 use crate::record::summary::Unit;
 use crate::text::escaped;
 use crate::views::{Account, closing};
@@ -66,12 +63,10 @@ impl Server {
             }
         }
         account.list_in(options.home.clone());
-        let settings = BuildSettings::of(&Config::of_project()?, (&args.work).into());
+        let settings = BuildSettings::here(&args.work)?;
         let runtime = runtime::start()?;
         let _entered = runtime.enter();
-        let engine = BestEngine::start(store.clone(), settings.sandbox()).map_err(|it| {
-            CliError::new(exit::UNAVAILABLE, it).hint("`mesh doctor` shows the cause")
-        })?;
+        let engine = settings.start_engine(store)?;
         let is_local = options.policy.reach == Reach::Here;
         let elsewhere = if is_local { 0 } else { workers::slots(&options.home, &options.audience) };
         let slots = (options.policy.jobs, elsewhere as usize);
@@ -103,10 +98,8 @@ fn sum_up(account: &Account, store: &Store, code: u8) -> Result<(), CliError> {
         return Ok(());
     }
     let summary = account.finish(store, code)?;
-    let (counts, seconds) = (summary.steps(), summary.elapsed.as_secs_f64());
-    if counts.run + counts.reused > 0 {
-        let line = format!("{}, {seconds:.1} s", Totals(counts));
-        pool::note_all(closing::lines(&summary, Some(code), line));
+    if summary.steps().run + summary.steps().reused > 0 {
+        pool::note_all(closing::of_commands(&summary, Some(code)));
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use super::output::printable;
 use crate::args::{BurstArgs, Target};
 use crate::commands::function::TOKEN_VARIABLE;
 use crate::error::CliError;
-use crate::{exit, stderr};
+use crate::{environment, exit, stderr};
 
 /// Command that knows profiles, SSO and roles.
 const EXPORT: [&str; 5] = ["aws", "configure", "export-credentials", "--format", "process"];
@@ -47,12 +47,12 @@ impl Credentials {
         if unsigned.is_empty() {
             return Ok(found);
         }
-        let may_be_public =
-            unsigned.iter().all(|it| it.may_be_public) && variable("AWS_PROFILE").is_none();
+        let may_be_public = unsigned.iter().all(|it| it.may_be_public)
+            && environment::text("AWS_PROFILE").is_none();
         match found.export() {
-            Err(reason) if may_be_public => stderr::write_line(format_args!(
-                "mesh: warning: without credentials of AWS, only a public function URL works: {reason}"
-            )),
+            Err(reason) if may_be_public => stderr::note!(
+                "warning: without credentials of AWS, only a public function URL works: {reason}"
+            ),
             other => other.map_err(refusal)?,
         }
         Ok(found)
@@ -83,13 +83,14 @@ impl Credentials {
     }
 
     fn of_environment() -> Self {
-        let parts = variable("AWS_ACCESS_KEY_ID").zip(variable("AWS_SECRET_ACCESS_KEY"));
+        let parts =
+            environment::text("AWS_ACCESS_KEY_ID").zip(environment::text("AWS_SECRET_ACCESS_KEY"));
         let key = parts.map(|(access_key_id, secret_access_key)| AwsKey {
             access_key_id,
             secret_access_key,
-            session_token: variable("AWS_SESSION_TOKEN"),
+            session_token: environment::text("AWS_SESSION_TOKEN"),
         });
-        Self { token: variable(TOKEN_VARIABLE), key, exported: None }
+        Self { token: environment::text(TOKEN_VARIABLE), key, exported: None }
     }
 
     fn export(&mut self) -> Result<(), String> {
@@ -143,10 +144,6 @@ impl Credentials {
             .chain(session)
             .collect()
     }
-}
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 fn refusal(reason: String) -> CliError {

@@ -12,6 +12,7 @@ use super::output::{to_accept, with_error};
 use crate::args::BurstArgs;
 use crate::commands::image::ARCHITECTURE;
 use crate::environment::TICKET_VARIABLE;
+use crate::json::{items, text};
 
 /// Annotation of a pod with its index in the Job.
 const INDEX: &str = "batch.kubernetes.io/job-completion-index";
@@ -183,12 +184,4 @@ fn described(object: &Value) -> String {
         parts if parts.is_empty() => "Kubernetes names no reason".to_owned(),
         parts => parts.join(": "),
     }
-}
-
-fn items(array: &Value) -> &[Value] {
-    array.as_array().map_or_default(Vec::as_slice)
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }

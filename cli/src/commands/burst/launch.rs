@@ -364,7 +364,7 @@ impl Drop for Launch<'_> {
             && self.question().is_some()
         {
             let (name, reason) = (&self.name, printable(&reason));
-            stderr::write_line(format_args!("mesh: cannot cancel {name}: {reason}"));
+            stderr::note!("cannot cancel {name}: {reason}");
         }
     }
 }

@@ -81,12 +81,12 @@ pub(crate) fn run(args: &BurstArgs) -> Result<(), CliError> {
     };
     let ended = runtime::start()?.block_on(run.serve());
     run.line.close();
-    stderr::write_line(format_args!(
-        "mesh: {}, at most {} at a time, {}",
+    stderr::note!(
+        "{}, at most {} at a time, {}",
         counted(run.burst.started(), "start"),
         counted(run.peak, "worker"),
         run.cost()
-    ));
+    );
     if args.json {
         let (hours, started) = (run.core_hours(), run.burst.started());
         print_line(
@@ -332,7 +332,7 @@ impl Run<'_> {
 
     fn note(&mut self, text: impl std::fmt::Display) {
         self.logged = Instant::now();
-        self.line.hide_for(|| stderr::write_line(format_args!("mesh: {text}")));
+        self.line.hide_for(|| stderr::note!("{text}"));
     }
 
     fn core_hours(&self) -> f64 {

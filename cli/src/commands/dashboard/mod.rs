@@ -82,7 +82,7 @@ pub(crate) fn run(args: &DashboardArgs) -> Result<(), CliError> {
         };
         let listener = TcpListener::bind(args.listen.address()).await.map_err(failed)?;
         print_line(format_args!("http://{}/{secret}/", listener.local_addr().map_err(failed)?))?;
-        stderr::write_line("mesh: open this address in a browser on this machine; Ctrl-C ends the dashboard");
+        stderr::note!("open this address in a browser on this machine; Ctrl-C ends the dashboard");
         let shared = Arc::clone(&dashboard);
         tokio::select! {
             () = http::serve(listener, LIMITS, move |request| Arc::clone(&shared).respond(request)) => {}

@@ -3,6 +3,7 @@
 use mesh_node::control::{Details, Presence};
 use mesh_node::doctor::{Check, Status};
 
+use super::check;
 use crate::node::{members, node_status};
 use crate::text::{counted, time_until};
 
@@ -23,10 +24,6 @@ pub(super) fn checks() -> Vec<Check> {
         )],
         Err(error) => vec![check("membership", Status::Broken, error.to_string(), "")],
     }
-}
-
-fn check(name: &str, status: Status, detail: String, hint: &'static str) -> Check {
-    Check { name: name.to_owned(), status, detail, hint }
 }
 
 fn membership(details: &Details) -> Check {
@@ -58,11 +55,7 @@ fn network(details: &Details) -> Check {
     for member in missing.take(REASONS_SHOWN) {
         detail += &format!("; {}: {}", member.name, member.reason.as_deref().unwrap_or_default());
     }
-    match is_alone {
-        true => {
-            let hint = "if the others run at new addresses, `mesh join TICKET` with a new ticket finds them";
-            check("network", Status::Limited, detail, hint)
-        }
-        false => check("network", Status::Works, detail, ""),
-    }
+    let hint =
+        "if the others run at new addresses, `mesh join TICKET` with a new ticket finds them";
+    super::feature("network", !is_alone, &detail, hint)
 }

@@ -72,33 +72,35 @@ fn checks() -> Vec<Check> {
     checks
 }
 
+fn check(name: &str, status: Status, detail: String, hint: &'static str) -> Check {
+    Check { name: name.to_owned(), status, detail, hint }
+}
+
+/// Returns the check of something without which mesh is limited. Only then does it have the hint.
+fn feature(name: &str, works: bool, detail: &str, hint: &'static str) -> Check {
+    let (status, hint) = if works { (Status::Works, "") } else { (Status::Limited, hint) };
+    check(name, status, detail.to_owned(), hint)
+}
+
 /// Lists the tools in `PATH` that mesh has models of.
 fn compilers(found: &[String]) -> Check {
     let has_compiler = found.iter().any(|name| Tool::of(name).is_some_and(Tool::is_compiler));
-    Check {
-        name: "modelled tools".to_owned(),
-        status: if has_compiler { Status::Works } else { Status::Limited },
-        detail: if found.is_empty() { "none in PATH".to_owned() } else { found.join(" ") },
-        hint: if has_compiler { "" } else { "install a compiler: apt-get install gcc" },
-    }
+    let detail = if found.is_empty() { "none in PATH" } else { &found.join(" ") };
+    feature("modelled tools", has_compiler, detail, "install a compiler: apt-get install gcc")
 }
 
 /// Checks whether the kernel lets mesh watch a lazy build.
 fn opens() -> Check {
     let works = mesh_watch::can_listen();
-    Check {
-        name: "watching builds".to_owned(),
-        status: if works { Status::Works } else { Status::Limited },
-        detail: if works { "builds are lazy" } else { "builds are eager" }.to_owned(),
-        hint: match works {
-            true => "",
-            false => {
-                "watching needs permission to read the memory of child processes, and seccomp user \
-                 notification, which only one program can use: run mesh outside of another mesh \
-                 build, and in WSL 2 without networkingMode=mirrored"
-            }
-        },
-    }
+    let hint = "watching needs permission to read the memory of child processes, and seccomp user \
+        notification, which only one program can use: run mesh outside of another mesh \
+        build, and in WSL 2 without networkingMode=mirrored";
+    feature(
+        "watching builds",
+        works,
+        if works { "builds are lazy" } else { "builds are eager" },
+        hint,
+    )
 }
 
 /// Checks whether mesh can interpose tools that a build calls by absolute path.
@@ -109,16 +111,8 @@ fn paths() -> Check {
         false if mesh_supervisor::can_bind() => "clang and those that you may replace run locally",
         false => "run locally",
     };
-    Check {
-        name: "tools called by path".to_owned(),
-        status: if works { Status::Works } else { Status::Limited },
-        detail: detail.to_owned(),
-        hint: if works {
-            ""
-        } else {
-            "needs x86-64, and permission for ptrace; see docs/reference/build.md"
-        },
-    }
+    let hint = "needs x86-64, and permission for ptrace; see docs/reference/build.md";
+    feature("tools called by path", works, detail, hint)
 }
 
 fn word(status: Status) -> &'static str {

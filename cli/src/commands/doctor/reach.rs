@@ -1,11 +1,11 @@
 //! Check of the ways in which members reach this node.
 
 use mesh_node::control::Details;
-use mesh_node::doctor::{Check, Status};
+use mesh_node::doctor::Check;
 
 use crate::text::counted;
 
-/// Returns the check; `None` if no node of this version runs.
+/// Returns the check; `None` if no node runs.
 pub(super) fn check(details: &Details) -> Option<Check> {
     let reach = details.reach.as_ref()?;
     let relays = details.members.iter().filter(|it| reach.relays.contains(&it.peer));
@@ -29,12 +29,11 @@ pub(super) fn check(details: &Details) -> Option<Check> {
             detail += &format!("; relays for {members}, {circuits}");
         }
     }
-    let (status, hint) = match reach.is_hidden == Some(true) && relays.is_empty() {
-        true => (
-            Status::Limited,
-            "let a public member relay, or forward a port and use `mesh join --announce`",
-        ),
-        false => (Status::Works, ""),
-    };
-    Some(Check { name: "reach".to_owned(), status, detail, hint })
+    let hint = "let a public member relay, or forward a port and use `mesh join --announce`";
+    Some(super::feature(
+        "reach",
+        reach.is_hidden != Some(true) || !relays.is_empty(),
+        &detail,
+        hint,
+    ))
 }

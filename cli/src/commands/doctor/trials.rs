@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::config::CALL_VARIABLES;
 use crate::error::CliError;
 use crate::store::with_store;
-use crate::{exit, home};
+use crate::{exit, home, programs};
 
 /// Name of the check that shows whether an engine works.
 pub(super) const THUNK: &str = "a thunk with limits";
@@ -85,7 +85,7 @@ impl Place {
         let parent = parent.canonicalize().map_err(CliError::io(&parent))?;
         let directory = tempfile::Builder::new().prefix("doctor-").tempdir_in(&parent);
         let directory = directory.map_err(CliError::io(&parent))?;
-        let program = std::env::current_exe().map_err(CliError::io("/proc/self/exe"))?;
+        let program = programs::own()?;
         let place = Self { directory, program };
         let settings = home::config_file()?;
         let fill = || {

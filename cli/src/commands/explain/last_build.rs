@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::path::Path;
-use std::time::UNIX_EPOCH;
 
 use mesh_protocol::time::Span;
 
@@ -12,7 +11,7 @@ use crate::output::print_line;
 use crate::record::elapsed::Parts;
 use crate::text::{counted, duration, with_file_names};
 use crate::views::timeline::{self, Build, Timeline};
-use crate::{exit, home};
+use crate::{environment, exit, home};
 
 /// Maximum number of steps that are named for one reason.
 const NAMED: usize = 3;
@@ -40,7 +39,7 @@ pub(super) fn explain(json: bool) -> Result<(), CliError> {
         return print_line(all);
     }
     let Build { start, state, end, totals, .. } = &timeline.build;
-    let now_ms = Span::from(UNIX_EPOCH.elapsed().unwrap_or_default()).ms();
+    let now_ms = Span::from(environment::now()).ms();
     let age = duration(now_ms.saturating_sub(start.at_ms));
     print_line(format_args!("The last build with steps: {} ({state})", start.command))?;
     print_line(format_args!("  started {age} ago in {}", start.directory))?;

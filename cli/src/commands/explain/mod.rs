@@ -6,6 +6,7 @@ mod last_build;
 mod packages;
 mod sources;
 mod team;
+mod watched;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -23,16 +24,15 @@ use mesh_store::Store;
 
 use self::team::Colleague;
 pub(crate) use self::team::Misses;
-use super::explain_watched;
 use super::resolve::thunk;
 use crate::args::ExplainArgs;
-use crate::config::{self, BuildFlags, BuildSettings, Config};
+use crate::config::{BuildFlags, BuildSettings};
 use crate::error::CliError;
 use crate::history::{self, History, Origin};
-use crate::output::print_line;
+use crate::output::{directory_of, print_line};
 use crate::record::summary::{LocalCall, WatchedCall};
 use crate::text::{escaped, is_source};
-use crate::{exit, home, programs};
+use crate::{environment, exit, home, programs};
 
 /// Maximum number of differences that are shown to people.
 const SHOWN: usize = 20;
@@ -136,22 +136,14 @@ fn explain_step(
         }));
     }
     let what = if origin.reused { "Its result came from the cache" } else { "The step ran" };
-    match &nearest {
-        Some(nearest) => nearest.print(what, file)?,
-        None if origin.is_repeated => {
-            print_line(format_args!(
-                "{what} again with the same inputs: --no-cache was given, or the cache had no result for them."
-            ))?;
+    let rest = match origin {
+        Origin { is_repeated: true, .. } => {
+            " again with the same inputs: --no-cache was given, or the cache had no result for them"
         }
-        None if origin.reused => {
-            print_line(format_args!("{what}: the same step has run before."))?;
-        }
-        None => {
-            print_line(format_args!(
-                "{what}: no earlier build on this machine has made the file."
-            ))?;
-        }
-    }
+        Origin { reused: true, .. } => ": the same step has run before",
+        _ => ": no earlier build on this machine has made the file",
+    };
+    nearest.map_or_else(|| print_line(format_args!("{what}{rest}.")), |it| it.print(what, file))?;
     let result = store.find_recorded(origin.thunk)?.filter(|_| origin.reused);
     if let Some(builder) = result.map_or(Ok(None), |it| store.copies().builder_of(&it))? {
         print_line(format_args!("It has come from the member {}.", escaped(&builder.name)))?;
@@ -205,18 +197,10 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
     else {
         return Err(CliError::new(exit::NOT_FOUND, format_args!("{name}: not found in PATH")));
     };
-    let variables = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    let mut environment: BTreeMap<String, String> = variables.collect();
+    let mut environment = BTreeMap::from_iter(environment::texts());
     environment.insert("PATH".to_owned(), path.to_string_lossy().into_owned());
-    let settings = BuildSettings::of(&Config::of_project()?, BuildFlags::default());
-    let around_both =
-        || settings.map_paths.value.is_on().then(|| config::common_root(&directory))?;
-    let root = settings
-        .root
-        .value
-        .or_else(around_both)
-        .unwrap_or_else(|| mesh_recorder::root_of(&directory));
+    let settings = BuildSettings::here(BuildFlags::default())?;
+    let root = settings.root_for(&directory).unwrap_or_else(|| mesh_recorder::root_of(&directory));
     let arguments = words.to_vec();
     let call = Call { program, arguments, working_directory: directory, environment, input: None };
     let step = match mesh_supervisor::predict_with(store, &root, settings.map_paths.value, &call)? {
@@ -298,15 +282,11 @@ impl Nearest {
                 "{what}. Its arguments and the bytes of its inputs are those of the previous step."
             ));
         }
-        match self.file == file {
-            true => print_line(format_args!(
-                "{what}. Differences from the previous step for this file:"
-            ))?,
-            false => print_line(format_args!(
-                "{what}. Differences from the step for {}:",
-                self.file.display()
-            ))?,
-        }
+        let step = match self.file == file {
+            true => "the previous step for this file".to_owned(),
+            false => format!("the step for {}", self.file.display()),
+        };
+        print_line(format_args!("{what}. Differences from {step}:"))?;
         print_some(&self.differences)
     }
 }
@@ -380,12 +360,13 @@ fn explain_local(
             it.call.argv.iter().skip(1).map(OsStr::new).eq(maker.words.iter().skip(1))
         });
         if json {
-            let mut all = serde_json::json!({"file": file, "command": explain_watched::json_of(maker, standing)});
+            let mut all =
+                serde_json::json!({"file": file, "command": watched::json_of(maker, standing)});
             writer.into_iter().for_each(|it| all["watched"] = serde_json::json!(it));
             return print_line(all);
         }
-        writer.map_or_else(|| explain_watched::print_command(maker), describe_watched)?;
-        return explain_watched::print_reasons(maker, standing, file);
+        writer.map_or_else(|| watched::print_command(maker), describe_watched)?;
+        return watched::print_reasons(maker, standing, file);
     }
     match (local, writer.or_else(watched)) {
         (Some(call), _) if json => print_line(serde_json::json!({"file": file, "local": call})),
@@ -414,8 +395,7 @@ fn may_make(call: &LocalCall, file: &Path) -> bool {
 
 /// Returns the path of a file, with a directory that exists and has no symbolic links.
 pub(super) fn absolute(file: &Path) -> Result<PathBuf, CliError> {
-    let directory = file.parent().filter(|parent| !parent.is_empty());
-    let directory = directory.unwrap_or(Path::new("."));
+    let directory = directory_of(file);
     let real = directory.canonicalize().map_err(CliError::io(directory))?;
     Ok(real.join(file.file_name().unwrap_or_default()))
 }

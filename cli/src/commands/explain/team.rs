@@ -18,7 +18,7 @@ use mesh_supervisor::FinishedStep;
 
 use super::fingerprints::{Difference, Fingerprints, Project, Step};
 use super::packages;
-use crate::node::members;
+use crate::node::{find_by_node, members};
 use crate::record::Summary;
 use crate::views::statistics;
 use crate::{config, home};
@@ -120,9 +120,7 @@ pub(super) fn compare(store: &Store, root: &Path, thunk: &Thunk) -> Option<Colle
 
 /// Returns the name of a member that has the result of a thunk.
 pub(super) fn holder_of(thunk: ThunkName) -> Option<String> {
-    let reply = ask(&home::directory().ok()?, &Request::Find(RecordKey::Reduction(thunk)));
-    let Ok(Some(Reply::Whereabouts(found))) = reply else { return None };
-    let (_, holder) = found.reduction?;
+    let (_, holder) = find_by_node(RecordKey::Reduction(thunk)).ok()??.reduction?;
     let known = members::peers().ok()?;
     let other = known.members.into_iter().find(|it| it.peer == holder);
     Some(other.map_or(known.name, |it| it.name))

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use mesh_node::driver::OutputPolicy;
 use mesh_protocol::name::{ObjectName, OutputRef, Tag, ThunkName, ValueName};
-use mesh_protocol::thunk::{OutputObject, Thunk};
+use mesh_protocol::thunk::OutputObject;
 use mesh_store::{Store, StoreError};
 use mesh_supervisor::placeholder;
 use serde_json::{Map, Value, json};
@@ -100,29 +100,18 @@ fn output(store: &Store, name: ThunkName, tag: Option<Tag>) -> Result<OutputRef,
     if let Ok(thunk) = &loaded {
         resolve::InputCheck::new(store.clone()).check(name, thunk)?;
     }
-    let thunk = match (loaded, tag) {
+    let thunk = match loaded {
+        Ok(thunk) => thunk,
         // The memo may have the result even if the thunk itself is missing.
-        (Err(_), Some(tag)) => return Ok(OutputRef { thunk: name, tag }),
-        (Err(error), None) => return Err(error),
-        (Ok(thunk), Some(tag)) if thunk.spec().outputs.contains_key(&tag) => {
-            return Ok(OutputRef { thunk: name, tag });
-        }
-        (Ok(thunk), Some(tag)) => {
-            let text = format!("{name} has no output #{tag}");
-            return Err(CliError::new(exit::DATA, text).hint(tags(name, &thunk)));
-        }
-        (Ok(thunk), None) => thunk,
+        Err(error) => return tag.map(|tag| OutputRef { thunk: name, tag }).ok_or(error),
     };
-    match thunk.primary_output() {
-        Some(tag) => Ok(OutputRef { thunk: name, tag: tag.clone() }),
-        None => Err(CliError::new(exit::DATA, format_args!("{name} has several outputs"))
-            .hint(tags(name, &thunk))),
-    }
-}
-
-fn tags(name: ThunkName, thunk: &Thunk) -> String {
-    let tags: Vec<&str> = thunk.spec().outputs.keys().map(Tag::as_str).collect();
-    format!("add one of these tags, as in {name}#TAG: {}", tags.join(" "))
+    let outputs = &thunk.spec().outputs;
+    let text = match tag.or_else(|| thunk.primary_output().cloned()) {
+        Some(tag) if outputs.contains_key(&tag) => return Ok(OutputRef { thunk: name, tag }),
+        Some(tag) => format!("{name} has no output #{tag}"),
+        None => format!("{name} has several outputs"),
+    };
+    Err(CliError::new(exit::DATA, text).hint(resolve::tags_hint(name, outputs.keys())))
 }
 
 async fn reduce(context: &ForceContext, output: &OutputRef) -> Result<OutputObject, ForceFailure> {

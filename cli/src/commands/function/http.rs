@@ -27,7 +27,7 @@ use super::{
 use crate::args::FunctionArgs;
 use crate::commands::runtime::Termination;
 use crate::error::CliError;
-use crate::{exit, stderr};
+use crate::{environment, exit, stderr};
 
 /// Maximum number of connections besides those of invocations.
 const SPARE_CONNECTIONS: usize = 256;
@@ -61,10 +61,7 @@ pub(super) async fn serve(
         CliError::new(exit::UNAVAILABLE, format_args!("cannot listen on {address}: {error}"))
     };
     let listener = TcpListener::bind(address).await.map_err(failed)?;
-    stderr::write_line(format_args!(
-        "mesh: listening on http://{}",
-        listener.local_addr().map_err(failed)?
-    ));
+    stderr::note!("listening on http://{}", listener.local_addr().map_err(failed)?);
     let (concurrency, timeout) = (args.concurrency as usize, args.timeout.map(Duration::from));
     let invocations = Arc::new(Semaphore::new(concurrency));
     let endpoint = Arc::new(Endpoint { token, timeout, invocations, termination });
@@ -180,7 +177,7 @@ fn of_activation(body: &[u8], allowed: Duration) -> (Bytes, Duration) {
     let activation: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
     let deadline = &activation["deadline"];
     let deadline = deadline.as_u64().or_else(|| deadline.as_str()?.parse().ok());
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let now = environment::now();
     let left = deadline.map_or(allowed, |ms| Duration::from_millis(ms).saturating_sub(now));
     (activation["value"].to_string().into(), allowed.min(left))
 }

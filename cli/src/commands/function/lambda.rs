@@ -1,7 +1,7 @@
 //! A custom runtime of Lambda: the client of its Runtime API, version 2018-06-01.
 
 use std::net::SocketAddr;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
@@ -15,7 +15,7 @@ use super::wrapped::WrappedRequest;
 use super::{Token, invoke, read_event};
 use crate::commands::runtime::Termination;
 use crate::error::CliError;
-use crate::{exit, stderr};
+use crate::{environment, exit, stderr};
 
 pub(crate) const API_VARIABLE: &str = "AWS_LAMBDA_RUNTIME_API";
 
@@ -57,19 +57,18 @@ pub(super) async fn serve(termination: Termination) -> Result<(), CliError> {
         };
         // The platform tells the caller, for example that the response was too large.
         if let Err(error) = request(&api, Method::POST, &path, body.to_string()).await {
-            stderr::write_line(format_args!("mesh: {}", failed(error)));
+            stderr::note!("{}", failed(error));
         }
     }
 }
 
 /// Converts a deadline in milliseconds since 1970. The emulator of cargo-lambda sends a duration instead.
 fn time_until(deadline_ms: u64) -> Duration {
-    let (deadline, now) =
-        (Duration::from_millis(deadline_ms), SystemTime::now().duration_since(UNIX_EPOCH));
+    let deadline = Duration::from_millis(deadline_ms);
     if deadline.as_secs() <= super::TIME_MAX_S {
         deadline
     } else {
-        deadline.saturating_sub(now.unwrap_or_default())
+        deadline.saturating_sub(environment::now())
     }
 }
 

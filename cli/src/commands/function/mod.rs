@@ -35,7 +35,7 @@ use super::runtime::{self, Termination};
 use crate::args::FunctionArgs;
 use crate::config::ENGINE_VARIABLE;
 use crate::error::CliError;
-use crate::{logging, stderr};
+use crate::{environment, logging, stderr};
 
 /// Variable with the secret that callers of the HTTP endpoint send as a bearer token.
 pub(super) const TOKEN_VARIABLE: &str = "MESH_FUNCTION_TOKEN";
@@ -122,7 +122,7 @@ struct Token(Digest);
 
 impl Token {
     fn of_environment() -> Option<Self> {
-        let token = std::env::var(TOKEN_VARIABLE).ok().filter(|token| !token.is_empty())?;
+        let token = environment::text(TOKEN_VARIABLE)?;
         Some(Self(Digest::of(format!("Bearer {token}").as_bytes())))
     }
 

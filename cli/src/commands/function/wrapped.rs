@@ -67,9 +67,9 @@ impl WrappedRequest {
         match token {
             _ if is_signed => {}
             Some(token) => token.check(given.map(|(_, value)| value.as_bytes()))?,
-            None => stderr::write_line(format_args!(
-                "mesh: warning: anybody who reaches this URL can run commands; set {TOKEN_VARIABLE}"
-            )),
+            None => stderr::note!(
+                "warning: anybody who reaches this URL can run commands; set {TOKEN_VARIABLE}"
+            ),
         }
         let body = self.body.as_deref().unwrap_or_default().as_bytes();
         if !self.is_base64_encoded {

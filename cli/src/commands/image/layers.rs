@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
-use std::io::{self, Read, Seek};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use mesh_protocol::limits;
@@ -18,6 +18,7 @@ use tar::EntryType;
 use super::archive::inside;
 use super::invalid;
 use crate::error::CliError;
+use crate::store::put_stream;
 
 const WHITEOUT: &str = ".wh.";
 const OPAQUE: &str = ".wh..wh..opq";
@@ -40,8 +41,6 @@ struct Node {
 
 pub(super) struct FileSystem<'a> {
     store: &'a Store,
-    /// Directory for large files on their way to the store.
-    scratch: PathBuf,
     /// By relative paths, so that a directory is directly followed by its content.
     nodes: BTreeMap<PathBuf, Node>,
     /// Devices and pipes, whose hard links are dropped too.
@@ -51,15 +50,8 @@ pub(super) struct FileSystem<'a> {
 }
 
 impl<'a> FileSystem<'a> {
-    pub(super) fn new(store: &'a Store, scratch: PathBuf) -> Self {
-        Self {
-            store,
-            scratch,
-            nodes: BTreeMap::new(),
-            dropped: BTreeSet::new(),
-            layer: 0,
-            bytes: 0,
-        }
+    pub(super) fn new(store: &'a Store) -> Self {
+        Self { store, nodes: BTreeMap::new(), dropped: BTreeSet::new(), layer: 0, bytes: 0 }
     }
 
     /// Applies the next layer, which is a tar archive.
@@ -139,14 +131,7 @@ impl<'a> FileSystem<'a> {
             content.read_to_end(&mut all).map_err(invalid)?;
             return Ok(ValueName(self.store.put_bytes(&all)?));
         }
-        let mut file = tempfile::tempfile_in(&self.scratch).map_err(CliError::io(&self.scratch))?;
-        io::copy(content, &mut file).and_then(|_| file.rewind()).map_err(|error| {
-            match error.raw_os_error() {
-                Some(_) => CliError::io(&self.scratch)(error),
-                None => invalid(error),
-            }
-        })?;
-        Ok(ValueName(self.store.put_file(&file)?))
+        put_stream(self.store, content)?.map_err(invalid)
     }
 
     /// Makes a path and those above it directories of this layer. Existing ones keep their permissions.
@@ -251,7 +236,7 @@ mod tests {
     fn merged(layers: &[&str]) -> Result<String, CliError> {
         let place = tempfile::tempdir().unwrap();
         let store = Store::open(StoreOptions::new(place.path().join("store")))?;
-        let mut files = FileSystem::new(&store, place.path().to_owned());
+        let mut files = FileSystem::new(&store);
         for layer in layers {
             let mut archive = tar::Builder::new(Vec::new());
             for entry in layer.split(' ') {
@@ -268,7 +253,7 @@ mod tests {
                 header.set_mode(0o644);
                 header.set_size(0);
                 header.set_cksum();
-                archive.append(&header, io::empty()).unwrap();
+                archive.append(&header, std::io::empty()).unwrap();
             }
             files.apply(&mut &archive.into_inner().unwrap()[..])?;
         }

@@ -25,7 +25,7 @@ use crate::store::with_store;
 use crate::text::{one_line, size};
 use crate::ui::JobLine;
 use crate::ui::Verbosity;
-use crate::{exit, home, stderr};
+use crate::{exit, stderr};
 
 /// Note of the pins of imported images. Each is on a tree with the root and a [`DESCRIPTION`].
 const PIN_NOTE: &str = "image";
@@ -82,7 +82,7 @@ fn import(store: &Store, args: &ImageImportArgs) -> Result<(), CliError> {
     let old = find(store, &image.name).ok().map(|(old, _)| old).filter(|old| *old != pin);
     store.pin(pin, PIN_NOTE)?;
     old.map_or(Ok(()), |old| store.unpin(old))?;
-    stderr::write_line(format_args!("mesh: imported {} as {}", image.digest, image.name));
+    stderr::note!("imported {} as {}", image.digest, image.name);
     print_line(image.root)
 }
 
@@ -93,7 +93,7 @@ fn read(
     line: &mut JobLine,
 ) -> Result<Image, CliError> {
     let manifest = source.manifest(args.tag.as_deref())?;
-    let mut files = FileSystem::new(store, home::directory()?);
+    let mut files = FileSystem::new(store);
     for (number, (path, digest)) in (1..).zip(&manifest.layers) {
         line.draw(format_args!("layer {number} of {}", manifest.layers.len()));
         source.read_layer(path, digest, |layer| files.apply(layer))?;

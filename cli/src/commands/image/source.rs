@@ -13,6 +13,7 @@ use super::archive::{self, Members, inside};
 use super::select::{Candidate, is_for_here, own_platform, platform_text, select};
 use super::{JSON_BYTES_MAX, blob_path, digest_text, invalid};
 use crate::error::CliError;
+use crate::json::{items, text};
 
 /// Maximum depth of indexes.
 const INDEXES_MAX: usize = 4;
@@ -81,9 +82,9 @@ impl Source {
         let (config, layers) =
             if self.file("index.json").is_err() && self.file("manifest.json").is_ok() {
                 let (all, _) = self.json("manifest.json")?;
-                let images = items(&all).map(|entry| Candidate {
+                let images = items(&all).iter().map(|entry| Candidate {
                     entry,
-                    path: text(&entry["Config"]),
+                    path: text(&entry["Config"]).to_owned(),
                     tags: texts(&entry["RepoTags"]),
                 });
                 let image = select(images.collect(), tag)?;
@@ -103,6 +104,7 @@ impl Source {
             ));
         }
         let variables = items(&config["config"]["Env"])
+            .iter()
             .filter_map(|it| it.as_str()?.split_once('='))
             .filter(|(name, _)| !name.is_empty());
         let environment =
@@ -112,13 +114,15 @@ impl Source {
 
     /// Returns the paths of the configuration and of the layers.
     fn oci_manifest(&self, mut tag: Option<&str>) -> Result<(String, Vec<String>), CliError> {
-        let path_of = |descriptor: &Value| blob_path(&text(&descriptor["digest"]));
-        let tags =
-            |descriptor: &Value| TAG_KEYS.map(|key| text(&descriptor["annotations"][key])).to_vec();
+        let path_of = |descriptor: &Value| blob_path(text(&descriptor["digest"]));
+        let tags = |descriptor: &Value| {
+            TAG_KEYS.map(|key| text(&descriptor["annotations"][key]).to_owned()).to_vec()
+        };
         let (mut next, _) = self.json("index.json")?;
         for _ in 0..INDEXES_MAX {
-            let usable =
-                items(&next["manifests"]).filter(|it| it.get("platform").is_none_or(is_for_here));
+            let usable = items(&next["manifests"])
+                .iter()
+                .filter(|it| it.get("platform").is_none_or(is_for_here));
             let images =
                 usable.map(|entry| Candidate { entry, path: path_of(entry), tags: tags(entry) });
             // `docker save` keeps the whole index, but only the variant that was pulled.
@@ -127,7 +131,7 @@ impl Source {
             let path = select(if present.is_empty() { absent } else { present }, tag.take())?.path;
             (next, _) = self.json(&path)?;
             if let Some(config) = next.get("config") {
-                return Ok((path_of(config), items(&next["layers"]).map(path_of).collect()));
+                return Ok((path_of(config), items(&next["layers"]).iter().map(path_of).collect()));
             }
         }
         Err(invalid("its indexes are nested too deeply"))
@@ -162,14 +166,6 @@ impl<R: Read> Read for Hashed<R> {
     }
 }
 
-fn items(array: &Value) -> std::slice::Iter<'_, Value> {
-    array.as_array().map_or_default(Vec::as_slice).iter()
-}
-
-fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
-}
-
 fn texts(array: &Value) -> Vec<String> {
-    items(array).map(text).collect()
+    items(array).iter().map(|it| text(it).to_owned()).collect()
 }

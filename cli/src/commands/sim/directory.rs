@@ -10,9 +10,9 @@ use mesh_simulations::experiment::{
 use mesh_simulations::report::{Figure, RunReport, write_trace};
 use serde_json::{Value, json};
 
-use crate::error::CliError;
-use crate::stderr;
+use crate::error::{CliError, tolerating};
 use crate::text::counted;
+use crate::{json, stderr};
 
 /// Directory for the results of a run or a sweep.
 pub(super) struct Directory<'a>(&'a Path);
@@ -87,17 +87,13 @@ impl<'a> Directory<'a> {
         let earlier = fs::read(self.0.join("run.json")).ok();
         let earlier: Value =
             earlier.and_then(|it| serde_json::from_slice(&it).ok()).unwrap_or_default();
-        let listed = earlier["figures"].as_array().into_iter().flatten();
+        let listed = json::items(&earlier["figures"]).iter();
         for name in
             listed.filter_map(|figure| figure["name"].as_str()).filter(|it| !it.contains('/'))
         {
             let path = self.0.join(file_name(name));
-            match fs::remove_file(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(CliError::io(&path)(error));
-                }
-                _ => {}
-            }
+            tolerating(io::ErrorKind::NotFound, fs::remove_file(&path))
+                .map_err(CliError::io(&path))?;
         }
         Ok(())
     }

@@ -36,9 +36,7 @@ pub(crate) fn run(command: &SimCommand) -> Result<(), CliError> {
 }
 
 fn run_scenario(args: &SimRunArgs) -> Result<(), CliError> {
-    let document = document(&args.scenario, &args.settings.set)?;
-    let scenario = Scenario::read(&document)?;
-    let seeds = seeds(&scenario, &args.settings);
+    let (document, scenario, seeds) = read(&args.scenario, &args.settings, &[])?;
     stderr::write_line(format_args!("{}: {}", scenario.title, counted(seeds.len(), "seed")));
     results::report(&args.output, (&document, &scenario, &seeds), serde_json::json!({}))
 }
@@ -72,9 +70,7 @@ fn calibrate(args: &SimCalibrateArgs) -> Result<(), CliError> {
 }
 
 fn sweep(args: &SimSweepArgs) -> Result<(), CliError> {
-    let document = document(&args.scenario, &args.settings.set)?;
-    let scenario = Scenario::read(&document)?;
-    let seeds = seeds(&scenario, &args.settings);
+    let (document, scenario, seeds) = read(&args.scenario, &args.settings, &[])?;
     let mut grid = Grid::default();
     for axis in &args.over {
         grid.add(axis)?;
@@ -107,8 +103,8 @@ fn sweep(args: &SimSweepArgs) -> Result<(), CliError> {
 }
 
 fn compare(args: &SimCompareArgs) -> Result<(), CliError> {
-    let (first, seeds) = read(&args.first, &args.settings, &args.set_a)?;
-    let (second, _) = read(&args.second, &args.settings, &args.set_b)?;
+    let (_, first, seeds) = read(&args.first, &args.settings, &args.set_a)?;
+    let (_, second, _) = read(&args.second, &args.settings, &args.set_b)?;
     let (first, second) = (simulate(&first, &seeds)?.0, simulate(&second, &seeds)?.0);
     let comparison = Comparison::new(&first.summaries, &second.summaries);
     let cutoff = [("A", first), ("B", second)]
@@ -241,10 +237,11 @@ fn read(
     path: &Path,
     settings: &Settings,
     own: &[String],
-) -> Result<(Scenario, Vec<u64>), CliError> {
-    let scenario = Scenario::read(&document(path, &[&settings.set[..], own].concat())?)?;
+) -> Result<(Document, Scenario, Vec<u64>), CliError> {
+    let document = document(path, &[&settings.set[..], own].concat())?;
+    let scenario = Scenario::read(&document)?;
     let seeds = seeds(&scenario, settings);
-    Ok((scenario, seeds))
+    Ok((document, scenario, seeds))
 }
 
 fn seeds(scenario: &Scenario, settings: &Settings) -> Vec<u64> {

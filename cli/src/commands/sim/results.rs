@@ -150,14 +150,8 @@ fn show_users(mut users: Vec<UserMeans<'_>>) {
 /// Prints one line per column.
 fn print(runs: &Summaries) -> Result<(), CliError> {
     for (column, mean, half_width) in means(runs) {
-        match half_width {
-            Some(half_width) => print_line(format_args!(
-                "{column:<21} {:>14} ± {}",
-                figure(mean),
-                figure(half_width)
-            ))?,
-            None => print_line(format_args!("{column:<21} {:>14}", figure(mean)))?,
-        }
+        let interval = half_width.map_or_default(|it| format!(" ± {}", figure(it)));
+        print_line(format_args!("{column:<21} {:>14}{interval}", figure(mean)))?;
     }
     Ok(())
 }

@@ -82,7 +82,7 @@ pub(super) fn begin(store: &Store, words: &[OsString]) -> Result<ControlFlow<u8,
         _ => {
             print_bytes(&printed)?;
             let code = code?;
-            stderr::write_line("mesh: no job was submitted");
+            stderr::note!("no job was submitted");
             return Ok(ControlFlow::Break(code));
         }
     };

@@ -5,7 +5,7 @@ pub(crate) mod result;
 pub(crate) mod submit;
 mod upload;
 
-use mesh_node::control::{Peers, Reply, Request};
+use mesh_node::control::{Peers, Request};
 use mesh_node::submissions::{SubmissionInfo, SubmissionResult, read_submission};
 use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
@@ -15,10 +15,10 @@ use serde_json::{Value, json};
 
 use crate::args::{CancelArgs, JsonArgs};
 use crate::error::CliError;
-use crate::node::{members, request_node, unexpected_reply};
+use crate::node::{self, members, no_node_error, query, request_node};
 use crate::output::print_line;
+use crate::stderr;
 use crate::text::{one_line, time_until};
-use crate::{exit, stderr};
 
 /// The jobs of this machine's node, the oldest first, and the members that it knows.
 struct JobList {
@@ -28,9 +28,7 @@ struct JobList {
 
 impl JobList {
     fn of_node() -> Result<Self, CliError> {
-        let Reply::Submissions(mut jobs) = request_node(&Request::Submissions)? else {
-            return Err(unexpected_reply());
-        };
+        let mut jobs = query!(Request::Submissions => Submissions)?.ok_or_else(no_node_error)?;
         jobs.sort_by_key(|job| job.saved.submitted_us);
         Ok(Self { jobs, peers: members::peers()? })
     }
@@ -40,12 +38,9 @@ impl JobList {
         let is_meant = |job: &&SubmissionInfo| {
             !digits.is_empty() && job.saved.id.to_string().starts_with(digits)
         };
-        let text = match Vec::from_iter(self.jobs.iter().filter(is_meant))[..] {
-            [job] => return Ok(job),
-            [] => format!("no job {digits:?}: it may have expired, or been fetched or cancelled"),
-            ref all => format!("{} jobs match {digits:?}", all.len()),
-        };
-        Err(CliError::new(exit::NOT_FOUND, text).hint("`mesh jobs` lists the jobs"))
+        let none = format!("no job {digits:?}: it may have expired, or been fetched or cancelled");
+        let found = node::only(self.jobs.iter().filter(is_meant), ("job", digits), none);
+        found.map_err(|error| error.hint("`mesh jobs` lists the jobs"))
     }
 
     fn is_own(&self, job: &SubmissionInfo) -> bool {
@@ -116,7 +111,7 @@ fn state(store: &Store, job: &SubmissionInfo, is_own: bool) -> (&'static str, Op
     match job.saved.vote.committed.map(|result| failure(store, job, result, is_own)) {
         Some(Ok(None)) => ("succeeded", None),
         Some(Ok(Some(reason))) => ("failed", Some(one_line(&reason))),
-        Some(Err(error)) => ("failed", Some(one_line(error.text()))),
+        Some(Err(error)) => ("failed", Some(one_line(&error.to_string()))),
         None if job.is_lost => ("lost", None),
         None if job.leader.is_some() => ("running", None),
         None => ("waiting", None),
@@ -145,7 +140,7 @@ pub(crate) fn list(store: &Store, args: &JsonArgs) -> Result<(), CliError> {
         return print_line(Value::from_iter(list.jobs.iter().map(|job| list.json(store, job))));
     }
     if list.jobs.is_empty() {
-        stderr::write_line("mesh: this node has no jobs; `mesh submit` creates one");
+        stderr::note!("this node has no jobs; `mesh submit` creates one");
     }
     list.jobs.iter().try_for_each(|job| print_line(list.line(store, job)))
 }
@@ -156,7 +151,7 @@ pub(crate) fn cancel(args: &CancelArgs) -> Result<(), CliError> {
     for job in jobs.collect::<Result<Vec<_>, _>>()? {
         request_node(&Request::RemoveSubmission(job.saved.id))?;
         let done = if list.is_own(job) { "is cancelled" } else { "is no longer kept here" };
-        stderr::write_line(format_args!("mesh: job {} {done}", job.saved.id));
+        stderr::note!("job {} {done}", job.saved.id);
     }
     Ok(())
 }

@@ -189,9 +189,9 @@ fn replace_placeholder(
         None if is_there => std::fs::remove_file(path).map_err(CliError::io(path))?,
         Some(object) if !store.name_file(path).is_ok_and(|file| file.name == object.object()) => {
             let (path, name) = (path.display(), object.object());
-            stderr::write_line(format_args!(
-                "mesh: {path} has changed since the submission, and stays as it is; the job made {name}"
-            ));
+            stderr::note!(
+                "{path} has changed since the submission, and stays as it is; the job made {name}"
+            );
         }
         _ => {}
     }

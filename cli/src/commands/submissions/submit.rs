@@ -2,9 +2,7 @@
 
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::time::{SystemTime, UNIX_EPOCH};
 
-use mesh_node::control::Reply;
 use mesh_node::submissions::put_submission;
 use mesh_protocol::limits;
 use mesh_protocol::name::OutputRef;
@@ -17,12 +15,12 @@ use super::{JobList, deferred, upload};
 use crate::args::{SandboxArgs, SubmitArgs};
 use crate::commands::force::ForceTarget;
 use crate::commands::{run, withheld};
-use crate::config::{BuildFlags, BuildSettings, Config, SendSettings};
+use crate::config::{BuildFlags, BuildSettings, SendSettings};
 use crate::error::CliError;
-use crate::node::{members, unexpected_reply};
+use crate::node::members;
 use crate::output::print_line;
 use crate::text::one_line;
-use crate::{exit, home, stderr};
+use crate::{environment, exit, home, stderr};
 
 type Targets = Vec<(OutputRef, Destination)>;
 
@@ -30,25 +28,15 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
     if args.expires > limits::SUBMISSION_LIFE {
         return Err(CliError::new(exit::USAGE, "--expires allows at most 30d"));
     }
-    let settings = BuildSettings::of(&Config::of_project()?, BuildFlags::default());
-    if settings.local.value {
-        let text = format!(
-            "the setting `local` ({}) keeps all work on this machine",
-            settings.local.origin
+    let settings = BuildSettings::here(BuildFlags::default())?;
+    if let Some(obstacle) = obstacle(&settings) {
+        return Err(
+            CliError::new(exit::USAGE, obstacle).hint("run the command without `mesh submit`")
         );
-        return Err(CliError::new(exit::USAGE, text).hint("run the command without `mesh submit`"));
-    }
-    if settings.send.audience().has_lists() {
-        let text = "the project has workers.allow or workers.deny, but any member may keep and run a submitted job";
-        return Err(CliError::new(exit::USAGE, text).hint("run the command without `mesh submit`"));
-    }
-    if settings.send.audience().builders.is_some() {
-        let text = "the project has workers.results-from, but a submitted job uses the results of any member";
-        return Err(CliError::new(exit::USAGE, text).hint("run the command without `mesh submit`"));
     }
     settings.send.obey();
     let mut variables = None;
-    let now: Span = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().into();
+    let now: Span = environment::now().into();
     let (targets, continuation) = if deferred::is_own_command(&args.command) {
         if args.declared != SandboxArgs::default() {
             return Err(CliError::new(
@@ -85,15 +73,13 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
     if let Some(variables) = variables {
         variables.write(&home::jobs_directory()?, id)?;
     }
-    let Reply::Submitted(refusals) = upload::run(store, id)? else {
-        return Err(unexpected_reply());
-    };
+    let refusals = upload::run(store, id)?;
     print_line(id)?;
     let list = JobList::of_node()?;
     let job = list.find(&id.to_string())?;
     if job.saved.group.others(list.peers.own).len() < limits::KEEPERS {
         for refusal in refusals {
-            stderr::write_line(format_args!("mesh: not kept by {refusal}"));
+            stderr::note!("not kept by {refusal}");
         }
     }
     stderr::write_line(match job.saved.group.keepers == [list.peers.own] {
@@ -107,12 +93,29 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
     });
     let checks = || members::details().ok().flatten().is_some_and(|it| it.checks_results);
     if job.saved.group.keepers != [list.peers.own] && checks() {
-        stderr::write_line(
-            "mesh: warning: --check does not verify a job that another member leads; with --check 100, this node leads its jobs",
+        stderr::note!(
+            "warning: --check does not verify a job that another member leads; with --check 100, this node leads its jobs"
         );
     }
-    stderr::write_line(format_args!("hint: `mesh attach {id}` waits for the result"));
+    stderr::hint!("`mesh attach {id}` waits for the result");
     Ok(exit::SUCCESS)
+}
+
+/// Returns the setting that forbids submitted jobs.
+fn obstacle(BuildSettings { local, send, .. }: &BuildSettings) -> Option<String> {
+    let text = match send.audience() {
+        _ if local.value => {
+            &format!("the setting `local` ({}) keeps all work on this machine", local.origin)
+        }
+        it if it.has_lists() => {
+            "the project has workers.allow or workers.deny, but any member may keep and run a submitted job"
+        }
+        it if it.builders.is_some() => {
+            "the project has workers.results-from, but a submitted job uses the results of any member"
+        }
+        _ => return None,
+    };
+    Some(text.to_owned())
 }
 
 fn refused(reason: impl std::fmt::Display) -> CliError {
@@ -125,13 +128,13 @@ fn command_targets(
     settings: &SendSettings,
 ) -> Result<Targets, CliError> {
     let (planned, _) = run::plan(&args.declared, &args.command, store)?;
-    let thunk = run::put(store, &planned, |note| stderr::write_line(format_args!("mesh: {note}")))?;
+    let thunk = run::put(store, &planned, |note| stderr::note!("{note}"))?;
     if let Some(reason) = withheld::of_sandbox(store, (thunk, &planned), settings)? {
         return Err(refused(reason));
     }
     run::hints(&planned, false);
     if planned.outputs.is_empty() {
-        stderr::write_line("hint: without -o FILE, the job keeps only what the command prints");
+        stderr::hint!("without -o FILE, the job keeps only what the command prints");
     }
     let targets = planned.thunk.spec().outputs.keys().map(|tag| {
         let destination = match planned.outputs.iter().find(|output| output.tag == *tag) {

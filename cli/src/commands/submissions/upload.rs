@@ -3,13 +3,13 @@
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use mesh_node::control::{Reply, Request};
+use mesh_node::control::Request;
 use mesh_node::submissions::UploadInfo;
 use mesh_protocol::wire::submission::SubmissionId;
 use mesh_store::Store;
 
 use crate::error::CliError;
-use crate::node::request_node;
+use crate::node::{no_node_error, query};
 use crate::stderr;
 use crate::text::size;
 use crate::ui::{JobLine, Verbosity};
@@ -20,8 +20,8 @@ const POLL: Duration = Duration::from_millis(500);
 /// Time between two lines about the progress where there is no terminal.
 const LOG_EVERY: Duration = Duration::from_secs(15);
 
-/// Submits a job that is in the store, and returns the reply of the node.
-pub(super) fn run(store: &Store, id: SubmissionId) -> Result<Reply, CliError> {
+/// Submits a job that is in the store, and returns the refusals of members.
+pub(super) fn run(store: &Store, id: SubmissionId) -> Result<Vec<String>, CliError> {
     let mut line = JobLine::new(Verbosity::Normal);
     line.draw(describe(None, &[]));
     let (is_running, ended) = mpsc::channel::<()>();
@@ -31,7 +31,8 @@ pub(super) fn run(store: &Store, id: SubmissionId) -> Result<Reply, CliError> {
             while ended.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
                 let total =
                     total.get_or_insert_with(|| store.reachable_bytes(vec![id.0.digest()]).ok());
-                let text = describe(*total, &uploads(id));
+                let uploads = query!(Request::Uploads(id) => Uploads).ok().flatten();
+                let text = describe(*total, &uploads.unwrap_or_default());
                 if line.is_live() {
                     line.draw(text);
                 } else if logged.elapsed() >= LOG_EVERY {
@@ -42,16 +43,8 @@ pub(super) fn run(store: &Store, id: SubmissionId) -> Result<Reply, CliError> {
             line.close();
         });
         let _is_running = is_running;
-        request_node(&Request::Submit(id))
+        query!(Request::Submit(id) => Submitted)?.ok_or_else(no_node_error)
     })
-}
-
-/// Returns the running uploads.
-fn uploads(id: SubmissionId) -> Vec<UploadInfo> {
-    match request_node(&Request::Uploads(id)) {
-        Ok(Reply::Uploads(uploads)) => uploads,
-        _ => Vec::new(),
-    }
 }
 
 /// Describes the uploads. Members fetch only the inputs that they lack, which may be less than the total.

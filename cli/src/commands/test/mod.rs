@@ -81,7 +81,7 @@ fn run_suites(
         super::pool::note_all(summary.notes().into_iter().chain(withheld).chain(secrets));
         // A test may have been skipped, or have failed, for lack of a variable.
         if is_fixed && !have_passed {
-            stderr::write_line(format_args!("mesh: {}", super::pool::FIXED_ENVIRONMENT));
+            stderr::note!("{}", super::pool::FIXED_ENVIRONMENT);
         }
     }
     account.publish(&summary, Ending::of(ended.as_ref().copied().unwrap_or(exit::FOUND_WRONG)))?;

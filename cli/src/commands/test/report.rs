@@ -69,7 +69,7 @@ pub(super) struct Report<'a> {
 
 impl<'a> Report<'a> {
     pub(super) fn new(args: &'a TestArgs) -> Result<Self, CliError> {
-        let line = JobLine::new(if args.quiet { Verbosity::Quiet } else { Verbosity::Normal });
+        let line = JobLine::new(Verbosity::of(args.quiet));
         let report = Self {
             args,
             line,
@@ -91,9 +91,9 @@ impl<'a> Report<'a> {
         match event {
             Event::TestListed(name) => print_data(name)?,
             Event::TestsExpected(count) => self.total += count,
-            Event::NoTestSelected => stderr::write_line(
-                "mesh: no test was selected; `mesh test --list` shows their names",
-            ),
+            Event::NoTestSelected => {
+                stderr::note!("no test was selected; `mesh test --list` shows their names")
+            }
             Event::TestsDue { suite, reason, tests } if explain => {
                 self.explain(&suite, &reason, &tests)
             }
@@ -101,15 +101,11 @@ impl<'a> Report<'a> {
                 stderr::write_line(escaped(&format!("mesh: {suite}: {text}")));
             }
             Event::SuiteUnshared { suite, text: reason } if !quiet => {
-                stderr::write_line(format_args!(
-                    "mesh: the verdicts of {suite} are not shared: {reason}"
-                ));
+                stderr::note!("the verdicts of {suite} are not shared: {reason}");
             }
             Event::SuiteInOnePiece { suite, is_complete, text: reason } if !quiet => {
                 let which = if is_complete { "all" } else { "the selected" };
-                stderr::write_line(format_args!(
-                    "mesh: running {which} tests of {suite} here, in one piece: {reason}"
-                ));
+                stderr::note!("running {which} tests of {suite} here, in one piece: {reason}");
             }
             Event::SuiteSummary { text, is_in_result } if !quiet && (json || !is_in_result) => {
                 self.line.hide_for(|| stderr::write(text));
@@ -130,7 +126,7 @@ impl<'a> Report<'a> {
 
     fn explain(&self, suite: &str, reason: &Reason, tests: &[String]) {
         let count = counted(tests.len(), "test");
-        stderr::write_line(format_args!("mesh: running {count} of {suite}: {reason}"));
+        stderr::note!("running {count} of {suite}: {reason}");
         let shown = if self.args.verbose { tests.len() } else { tests.len().min(NAMES_SHOWN) };
         tests[..shown].iter().for_each(|name| stderr::write_line(format_args!("  {name}")));
         if shown < tests.len() {
@@ -172,7 +168,7 @@ impl<'a> Report<'a> {
     pub(super) fn print_end(&self, summary: &Summary) {
         let steps = summary.steps();
         for result in self.results.iter().filter(|result| is_notable(result)) {
-            stderr::write_line(format_args!("mesh: {}", Headline(result)));
+            stderr::note!("{}", Headline(result));
         }
         let verdicts = [
             (self.count(|it| it.verdict == Verdict::Passed), "passed", true),
@@ -201,7 +197,7 @@ impl<'a> Report<'a> {
     pub(super) fn finish(&self, end: &Result<u8, CliError>) -> Result<(), CliError> {
         let has_failure = self.count(|it| it.verdict == Verdict::Failed) > 0;
         let error = match *end {
-            Err(ref error) => Some(format!("{}\n{}", error.text(), self.details)),
+            Err(ref error) => Some(format!("{error}\n{}", self.details)),
             Ok(code) if code >= exit::SIGNALLED => Some("the run was interrupted".to_owned()),
             Ok(code) if code == exit::SUCCESS || has_failure => None,
             Ok(code) => Some(format!("the run ended with exit status {code}")),

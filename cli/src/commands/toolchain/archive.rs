@@ -6,16 +6,18 @@
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
 use std::fs::File;
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::tree::{self, Tree, TreeEntry};
-use mesh_store::{Store, StoreError};
+use mesh_store::Store;
 use tar::EntryType;
 
 use super::{DEPTH_MAX, Leaf};
+use crate::error::CliError;
+use crate::store::put_stream;
 
 /// Compression level.
 const LEVEL: i32 = 10;
@@ -25,9 +27,8 @@ const LEVEL: i32 = 10;
 pub(super) enum ReadError {
     /// The archive has this defect.
     Invalid(String),
-    /// A temporary file in the store cannot be written.
-    Buffer(io::Error),
-    Store(StoreError),
+    /// The store has failed.
+    Store(CliError),
 }
 
 fn invalid(problem: impl Display) -> ReadError {
@@ -93,9 +94,11 @@ pub(super) fn read(store: &Store, source: File) -> Result<Vec<ValueName>, ReadEr
         (path.below_root(), leaf)
     });
     let root = tree::build(leaves, &mut |entries| {
-        store.put_tree_value(&Tree::new(entries).map_err(invalid)?).map_err(ReadError::Store)
+        store
+            .put_tree_value(&Tree::new(entries).map_err(invalid)?)
+            .map_err(|it| ReadError::Store(it.into()))
     })?;
-    let root = store.read_tree(root).map_err(ReadError::Store)?;
+    let root = store.read_tree(root).map_err(|it| ReadError::Store(it.into()))?;
     let names = root.entries().map(|(label, entry)| match entry {
         TreeEntry::Directory(name) if name.to_string() == label => Ok(*name),
         _ => Err(invalid(format_args!("{label} is not a toolchain of that name"))),
@@ -125,7 +128,8 @@ fn read_entries(
             EntryType::Directory => None,
             EntryType::Regular => {
                 let executable = entry.header().mode().map_err(invalid)? & 0o111 != 0;
-                Some(TreeEntry::File { name: put(store, &mut entry)?, executable })
+                let name = put_stream(store, &mut entry).map_err(ReadError::Store)?;
+                Some(TreeEntry::File { name: name.map_err(invalid)?, executable })
             }
             EntryType::Symlink => {
                 Some(TreeEntry::Symlink(String::from_utf8(target).map_err(invalid)?))
@@ -148,14 +152,4 @@ fn path_of(name: &[u8]) -> Result<AbsPath, ReadError> {
         return Err(invalid(format_args!("its directories are more than {DEPTH_MAX} levels deep")));
     }
     Ok(path)
-}
-
-/// Stores the content of one entry.
-fn put(store: &Store, content: &mut dyn Read) -> Result<ValueName, ReadError> {
-    let mut buffer = tempfile::tempfile_in(store.root()).map_err(ReadError::Buffer)?;
-    io::copy(content, &mut buffer).map_err(|error| match error.raw_os_error() {
-        Some(_) => ReadError::Buffer(error),
-        None => invalid(error),
-    })?;
-    store.put_file(&buffer).map(ValueName).map_err(ReadError::Store)
 }

@@ -3,11 +3,9 @@
 mod archive;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::path::Path;
 use std::sync::Arc;
 
 use mesh_frontend::{Frontends, Tool};
-use mesh_node::control::{Reply, Request};
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::path::AbsPath;
@@ -22,7 +20,7 @@ use self::archive::ReadError;
 use super::{put, runtime};
 use crate::args::{JsonArgs, ToolchainExportArgs, ToolchainImportArgs};
 use crate::error::CliError;
-use crate::node::try_node;
+use crate::node::find_by_node;
 use crate::output::{is_stream, print_line};
 use crate::text::{one_line, size};
 use crate::{exit, output};
@@ -198,12 +196,8 @@ async fn version(
 
 /// Returns the other members that have a toolchain. Without a node, nobody knows.
 fn members(name: ValueName) -> Vec<String> {
-    match try_node(&Request::Find(RecordKey::Provider(name.digest()))) {
-        Ok(Some(Reply::Whereabouts(found))) => {
-            found.providers.into_iter().map(|(_, name)| name).collect()
-        }
-        _ => Vec::new(),
-    }
+    let found = find_by_node(RecordKey::Provider(name.digest())).ok().flatten();
+    found.into_iter().flat_map(|it| it.providers).map(|(_, name)| name).collect()
 }
 
 pub(crate) fn export(store: &Store, args: &ToolchainExportArgs) -> Result<(), CliError> {
@@ -224,11 +218,10 @@ pub(crate) fn export(store: &Store, args: &ToolchainExportArgs) -> Result<(), Cl
 }
 
 pub(crate) fn import(store: &Store, args: &ToolchainImportArgs) -> Result<(), CliError> {
-    let path = if is_stream(&args.file) { Path::new("standard input") } else { &args.file };
+    let path = super::input::name(&args.file);
     let file = super::input::open(&args.file)?;
     let names = archive::read(store, file).map_err(|error| match error {
-        ReadError::Store(error) => error.into(),
-        ReadError::Buffer(error) => CliError::io(store.root())(error),
+        ReadError::Store(error) => error,
         ReadError::Invalid(problem) => {
             CliError::new(exit::DATA, format_args!("{}: {}", path.display(), one_line(&problem)))
                 .hint("`mesh toolchain export` writes such a file")

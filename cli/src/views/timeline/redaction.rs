@@ -2,6 +2,7 @@
 
 use mesh_protocol::disclosure::{declares_credential, is_harmless};
 
+use crate::environment;
 use crate::text::one_line;
 
 /// Minimum size of a value that is looked for in text. Shorter ones occur by chance.
@@ -15,11 +16,7 @@ pub(crate) struct Redaction(Vec<(String, String)>);
 
 impl Redaction {
     pub(crate) fn of_environment() -> Self {
-        let variables = std::env::vars_os();
-        Self::of(
-            variables
-                .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())),
-        )
+        Self::of(environment::texts())
     }
 
     pub(super) fn of(variables: impl Iterator<Item = (String, String)>) -> Self {

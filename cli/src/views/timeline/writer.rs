@@ -5,7 +5,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::time::Span;
@@ -14,6 +14,7 @@ use super::{
     ALL_LOGS_BYTES, Cause, DIRECTORY, End, LOGS_MAX, Line, Redaction, STEPS_MAX, Start, Step,
     Totals, files,
 };
+use crate::environment;
 use crate::record::runs::{Run, RunEnd, Subject};
 use crate::text::command_line;
 
@@ -55,8 +56,7 @@ impl TimelineWriter {
         let start = Start {
             command: redaction.apply(command),
             directory: redaction.apply(&directory.to_string_lossy()),
-            at_ms: Span::from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
-                .ms(),
+            at_ms: Span::from(environment::now()).ms(),
         };
         let (machines, makers, planned, totals) = Default::default();
         Self {

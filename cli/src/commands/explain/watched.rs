@@ -5,15 +5,12 @@ use std::path::{Path, PathBuf};
 use mesh_recorder::{Ground, Maker, Source, Standing};
 use serde_json::{Value, json};
 
+use crate::commands::explain::print_some;
 use crate::error::CliError;
 use crate::output::print_line;
 
-/// Maximum number of paths in a list for people.
-const SHOWN: usize = 20;
-
 /// Returns the value of the key `command`.
 pub(super) fn json_of(maker: &Maker, standing: &Standing) -> Value {
-    let texts = |paths: &[PathBuf]| Vec::from_iter(paths.iter().map(|it| it.display().to_string()));
     json!({
         "argv": Vec::from_iter(maker.words.iter().map(|word| word.to_string_lossy())),
         "directory": maker.directory.to_string_lossy(),
@@ -76,12 +73,9 @@ pub(super) fn print_reasons(
 
 fn print_paths(heading: &str, paths: &[PathBuf]) -> Result<(), CliError> {
     print_line(heading)?;
-    paths
-        .iter()
-        .take(SHOWN)
-        .try_for_each(|path| print_line(format_args!("  {}", path.display())))?;
-    match paths.len().saturating_sub(SHOWN) {
-        0 => Ok(()),
-        more => print_line(format_args!("  and {more} more (see --json)")),
-    }
+    print_some(&texts(paths))
+}
+
+fn texts(paths: &[PathBuf]) -> Vec<String> {
+    paths.iter().map(|it| it.display().to_string()).collect()
 }
