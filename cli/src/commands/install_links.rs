@@ -33,7 +33,7 @@ pub(crate) fn run(args: &InstallLinksArgs) -> Result<(), CliError> {
 fn link(path: &Path, own: &Path) -> Result<(), CliError> {
     match fs::read_link(path) {
         Ok(target) if target == own => return Ok(()),
-        // An older link, perhaps to another version of mesh.
+        // It may lead to another copy of mesh.
         Ok(_) => fs::remove_file(path).map_err(CliError::io(path))?,
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(_) => {

@@ -15,6 +15,7 @@ mod effective;
 mod file;
 mod flags;
 mod form;
+mod migrate;
 #[cfg(test)]
 mod page;
 mod project;

@@ -11,14 +11,11 @@ use mesh_node::net::identity::{Replace, write_private};
 use super::file::Config;
 use super::section::Keys;
 use super::setting::{Origin, Row, Values};
-use super::syntax;
 use super::table::{JoinSettings, MachineKeys};
+use super::{migrate, syntax};
 use crate::args::{IdleExit, JoinArgs};
 use crate::error::CliError;
 use crate::{exit, home};
-
-/// Beginning of a stored line that counts like one without it. No such line is written.
-const LATER: &str = "#+ ";
 
 /// Beginning of a line with the value of the configuration file that a flag has overridden.
 const OVERRIDDEN: &str = "#- ";
@@ -87,11 +84,10 @@ fn forgotten(args: &JoinArgs) -> Result<Vec<&'static str>, CliError> {
 
 /// Returns the remembered flags, and the values of the configuration file that they have overridden.
 fn read(path: &Path) -> Result<(MachineKeys, Values), CliError> {
-    let text = syntax::read_text(path)?;
-    let chosen = text.lines().map(|line| line.trim_prefix(LATER));
+    let text = migrate::choices(&syntax::read_text(path)?);
     let overridden = text.lines().map(|line| line.strip_prefix(OVERRIDDEN).unwrap_or_default());
     let parse = |lines: Vec<&str>| syntax::parse::<MachineKeys>(&lines.join("\n"), path);
-    Ok((parse(chosen.collect())?, values_of(&parse(overridden.collect())?)))
+    Ok((parse(text.lines().collect())?, values_of(&parse(overridden.collect())?)))
 }
 
 impl Config {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use mesh_recorder::{Ground, Maker, Source, Standing};
 use serde_json::{Value, json};
 
-use crate::commands::explain::print_some;
+use super::print_some;
 use crate::error::CliError;
 use crate::output::print_line;
 

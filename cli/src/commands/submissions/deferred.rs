@@ -22,6 +22,7 @@ use mesh_runner::{Deferred, Stage};
 use mesh_store::Store;
 use serde::{Deserialize, Serialize};
 
+use super::migrate;
 use crate::args::{Command, ResultArgs};
 use crate::commands::output_writer::{changed_meanwhile, has_changed};
 use crate::commands::{test, xargs};
@@ -42,7 +43,7 @@ pub(super) const OVERWRITE_HINT: &str = "move it away, or add --overwrite";
 struct Continuation {
     words: Vec<OsString>,
     directory: PathBuf,
-    /// Only a stored job without [`JobVariables`] has one.
+    /// Empty, except for [`migrate::variables`].
     environment: Vec<(OsString, OsString)>,
     commands: Vec<Deferred>,
     /// Standard output of the first command. Tests are reported again from their records, so for them it is
@@ -124,13 +125,9 @@ pub(super) fn enter(
 ) -> Result<u8, CliError> {
     let Continuation { directory, environment, .. } =
         Continuation::decode(&submission.continuation).map_err(invalid)?;
-    let environment = match JobVariables::read(&home::jobs_directory()?, id)? {
-        Some(saved) => Vec::from_iter(saved.own),
-        None if environment.is_empty() => {
-            return Err(invalid("the file with its variables is missing"));
-        }
-        None => environment,
-    };
+    let saved = JobVariables::read(&home::jobs_directory()?, id)?
+        .or_else(|| migrate::variables(environment));
+    let environment = saved.ok_or_else(|| invalid("the file with its variables is missing"))?.own;
     let mut command =
         std::process::Command::new(std::env::current_exe().map_err(CliError::io("mesh"))?);
     command.args(["result", "--entered", &id.to_string()]);

@@ -1,6 +1,7 @@
 //! Commands for submitted jobs. This file has `mesh jobs` and `mesh cancel`.
 
 pub(crate) mod deferred;
+mod migrate;
 pub(crate) mod result;
 pub(crate) mod submit;
 mod upload;

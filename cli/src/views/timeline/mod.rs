@@ -104,7 +104,7 @@ pub(crate) struct Totals {
     local: u64,
     watched: u64,
     abandoned: u64,
-    /// A stored log may have none of the rest.
+    /// `None` until the session has ended.
     pub(crate) saved_ms: Option<i64>,
     pub(crate) saved_is_lower_bound: bool,
     work_ms: u64,

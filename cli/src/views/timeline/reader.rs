@@ -147,7 +147,7 @@ impl Timeline {
         let all = Vec::from_iter(self.steps.iter().chain(&self.abandoned));
         let mut order = Vec::from_iter(0..all.len());
         order.sort_by_key(|it| all[*it].begin);
-        // In a stored log, a member may have one number for its thunks and another for its commands.
+        // A run names its member by id or by name, so that one member may have two numbers.
         let mut names = vec!["this machine".to_owned()];
         let machines = Vec::from_iter(self.members.iter().map(|it| position(&mut names, name(it))));
         let (mut ends, mut places) = (vec![Vec::new(); names.len()], vec![(0, 0); order.len()]);
