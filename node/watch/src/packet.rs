@@ -29,7 +29,6 @@ pub fn socket_pair() -> Result<(OwnedFd, OwnedFd), Errno> {
 }
 
 /// Returns true if an error of a socket comes from a policy, such as a filter of system calls.
-#[doc(hidden)]
 pub fn is_forbidden(error: &io::Error) -> bool {
     let errno = Errno::from_io_error(error);
     matches!(errno, Some(Errno::PERM | Errno::ACCESS | Errno::NOSYS | Errno::AFNOSUPPORT))
@@ -37,7 +36,6 @@ pub fn is_forbidden(error: &io::Error) -> bool {
 
 /// Returns false if a policy forbids pairs of sockets, or their use. Tokio needs one for I/O and signals, and the
 /// standard library for each command that it cannot start with posix_spawn(3).
-#[doc(hidden)]
 pub fn has_socket_pairs() -> bool {
     static ALLOWED: LazyLock<bool> = LazyLock::new(|| {
         let tried = UnixStream::pair().and_then(|(mut near, mut far)| {
@@ -87,12 +85,7 @@ pub fn receive<T: Serialize + DeserializeOwned>(
         Err(Errno::CONNRESET) => return Ok(None),
         Err(error) => return Err(error),
     };
-    let mut fds = Vec::new();
-    for message in ancillary.drain() {
-        if let RecvAncillaryMessage::ScmRights(rights) = message {
-            fds.extend(rights);
-        }
-    }
+    let fds = descriptors_in(&mut ancillary);
     if received.bytes == 0 {
         return Ok(None);
     }
@@ -101,6 +94,15 @@ pub fn receive<T: Serialize + DeserializeOwned>(
     }
     let message = codec::decode(MESSAGE, &bytes[..received.bytes]).map_err(|_| Errno::BADMSG)?;
     Ok(Some((message, fds)))
+}
+
+/// Takes the descriptors that came with a message.
+pub fn descriptors_in(ancillary: &mut RecvAncillaryBuffer<'_>) -> Vec<OwnedFd> {
+    let rights = ancillary.drain().filter_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(rights) => Some(rights),
+        _ => None,
+    });
+    rights.flatten().collect()
 }
 
 #[cfg(test)]

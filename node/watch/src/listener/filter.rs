@@ -1,9 +1,9 @@
 //! The system call filter of a build's processes.
 #![allow(unsafe_code)] // The filter is installed between fork and exec.
 
-use std::io::{self, IoSliceMut};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
@@ -11,7 +11,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use mesh_interposer::mark;
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use rustix::net::{
+    RecvAncillaryBuffer, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, recvmsg,
+    sendmsg,
+};
 use rustix::process::{
     Resource, Rlimit, Signal, getrlimit, set_parent_process_death_signal, setrlimit,
 };
@@ -21,9 +24,10 @@ use super::{Listener, WatchedCalls};
 use crate::calls::{Unless, Watched, uses_of_descriptors};
 use crate::mounts::Mounts;
 use crate::notify::{
-    self, AUDIT_ARCH, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, X32, argument_at, jump, memory, restart,
-    statement,
+    self, AUDIT_ARCH, JUMP_BITS, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, X32, argument_at, jump,
+    memory, restart, statement,
 };
+use crate::packet;
 use crate::process::ancestors::status_of;
 use crate::process::remaining;
 
@@ -209,15 +213,10 @@ fn receive_descriptor(socket: &UnixStream) -> io::Result<Option<OwnedFd>> {
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
     let mut byte = [0];
     recvmsg(socket, &mut [IoSliceMut::new(&mut byte)], &mut ancillary, RecvFlags::CMSG_CLOEXEC)?;
-    let mut descriptors = ancillary.drain().filter_map(|message| match message {
-        RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
-        _ => None,
-    });
-    Ok(descriptors.next())
+    Ok(packet::descriptors_in(&mut ancillary).into_iter().next())
 }
 
 const JUMP_ABOVE: u32 = libc::BPF_JMP | libc::BPF_JGE | libc::BPF_K;
-const JUMP_BITS: u32 = libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K;
 
 /// Offset of a call's architecture in a `seccomp_data`.
 const ARCHITECTURE_AT: u32 = 4;
@@ -340,29 +339,12 @@ fn report(call: &Watched) -> Vec<libc::sock_filter> {
 /// Runs between fork and exec, so it must not allocate or lock.
 fn install_and_send(filter: &[libc::sock_filter], socket: RawFd) -> io::Result<()> {
     let listener = notify::install(filter)?;
-    send_descriptor(socket, listener.as_raw_fd())
-}
-
-fn send_descriptor(socket: RawFd, descriptor: RawFd) -> io::Result<()> {
-    let mut byte = 0_u8;
-    let mut data = libc::iovec { iov_base: (&raw mut byte).cast(), iov_len: 1 };
-    let mut control = [0_u64; 4];
-    // SAFETY: all-zero is a valid msghdr and cmsghdr. The pointers set here outlive the call, and
-    // `control` is aligned for one header with one descriptor, and large enough.
-    unsafe {
-        let mut message: libc::msghdr = std::mem::zeroed();
-        message.msg_iov = &raw mut data;
-        message.msg_iovlen = 1;
-        message.msg_control = control.as_mut_ptr().cast();
-        message.msg_controllen = libc::CMSG_SPACE(size_of::<RawFd>() as u32) as _;
-        let header = libc::CMSG_FIRSTHDR(&raw const message);
-        (*header).cmsg_level = libc::SOL_SOCKET;
-        (*header).cmsg_type = libc::SCM_RIGHTS;
-        (*header).cmsg_len = libc::CMSG_LEN(size_of::<RawFd>() as u32) as _;
-        libc::CMSG_DATA(header).cast::<RawFd>().write_unaligned(descriptor);
-        match libc::sendmsg(socket, &raw const message, 0) {
-            1 => Ok(()),
-            _ => Err(io::Error::last_os_error()),
-        }
-    }
+    let descriptors = [listener.as_fd()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut ancillary = SendAncillaryBuffer::new(&mut space);
+    ancillary.push(SendAncillaryMessage::ScmRights(&descriptors));
+    // SAFETY: the socket is open until the child has sent or ended.
+    let socket = unsafe { BorrowedFd::borrow_raw(socket) };
+    sendmsg(socket, &[IoSlice::new(&[0])], &mut ancillary, SendFlags::empty())?;
+    Ok(())
 }

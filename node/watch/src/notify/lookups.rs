@@ -11,7 +11,9 @@ use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
 use super::naming::NamedFile;
-use super::{Call, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, argument_at, jump, memory, statement};
+use super::{
+    Call, JUMP_BITS, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, argument_at, jump, memory, statement,
+};
 use crate::calls::{self, CallKind, Description, Flags, Naming, Unless};
 
 /// Result of a lookup, with the absolute path.
@@ -35,7 +37,6 @@ pub fn numbers() -> impl Iterator<Item = i64> {
 
 /// Returns a filter that reports these calls, except for the forms of fstat(3). Another filter kills other architectures.
 pub fn filter() -> Vec<libc::sock_filter> {
-    const JUMP_ANY: u32 = libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K;
     let [report, allow] =
         [libc::SECCOMP_RET_USER_NOTIF, libc::SECCOMP_RET_ALLOW].map(|it| statement(RETURN, it));
     let mut program = vec![statement(LOAD, NUMBER_AT)];
@@ -43,7 +44,7 @@ pub fn filter() -> Vec<libc::sock_filter> {
         let number = call.number() as u32;
         match call.rules().next().map(|rule| rule.unless) {
             Some(Unless::IsOfDescriptor(at) | Unless::IsOfDescriptorOrMarked(at)) => {
-                let has_no_path = jump(JUMP_ANY, libc::AT_EMPTY_PATH as u32, 1, 0);
+                let has_no_path = jump(JUMP_BITS, libc::AT_EMPTY_PATH as u32, 1, 0);
                 program.extend([jump(JUMP_EQUAL, number, 0, 4), statement(LOAD, argument_at(at))]);
                 program.extend([has_no_path, report, allow]);
             }

@@ -30,7 +30,7 @@ pub fn keep_proc(directory: OwnedFd) {
 }
 
 /// Returns true if the system does not let this process read the memory of that one.
-pub fn is_hidden(pid: u32) -> bool {
+pub(crate) fn is_hidden(pid: u32) -> bool {
     let has_ended =
         || Pid::from_raw(pid.cast_signed()).map(test_kill_process) == Some(Err(Errno::SRCH));
     is_refused(&read_directly(pid, 0, &mut [0]))
@@ -45,7 +45,7 @@ pub fn read<const N: usize>(pid: u32, address: u64) -> Option<[u8; N]> {
 }
 
 /// Reads exactly `count` bytes.
-pub fn bytes(pid: u32, address: u64, count: usize) -> Option<Vec<u8>> {
+pub(crate) fn bytes(pid: u32, address: u64, count: usize) -> Option<Vec<u8>> {
     let mut bytes = vec![0; count];
     (read_some(pid, address, &mut bytes)? == count).then_some(bytes)
 }
@@ -56,7 +56,7 @@ pub fn path(pid: u32, address: u64) -> Option<Vec<u8>> {
 }
 
 /// Reads an `argv`, cut after [`WORDS_MAX`] words.
-pub fn words(pid: u32, address: u64) -> Vec<Vec<u8>> {
+pub(crate) fn words(pid: u32, address: u64) -> Vec<Vec<u8>> {
     let mut words = Vec::new();
     for at in 0..WORDS_MAX as u64 {
         let Some(pointer) = address.checked_add(at * 8).and_then(|at| read(pid, at)) else { break };

@@ -78,7 +78,7 @@ pub fn is_about_access_list(call: &Call) -> bool {
 
 /// Returns the address at which a caller expects metadata, and whether it asks about a link itself. Returns nothing
 /// for other calls.
-pub fn request(call: &Call) -> Option<(u64, bool)> {
+pub(crate) fn request(call: &Call) -> Option<(u64, bool)> {
     let file = call.file()?;
     let at = match call.number {
         #[cfg(target_arch = "x86_64")]

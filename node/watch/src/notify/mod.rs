@@ -4,7 +4,6 @@
 //! that a job that watches its own children gets their calls through a [`proxy`].
 #![allow(unsafe_code)] // seccomp(2) with a listener and its ioctls: no maintained pure-Rust crate has them.
 
-#[doc(hidden)]
 pub mod lookups;
 pub mod memory;
 pub mod metadata;
@@ -25,6 +24,8 @@ pub const LOAD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;
 pub const RETURN: u32 = libc::BPF_RET | libc::BPF_K;
 /// Instruction that compares the loaded word.
 pub const JUMP_EQUAL: u32 = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
+/// Instruction that tests whether it has any of some bits.
+pub(crate) const JUMP_BITS: u32 = libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K;
 /// Offset of a call's number in a `seccomp_data`.
 pub const NUMBER_AT: u32 = 0;
 
@@ -99,7 +100,7 @@ impl Call {
 }
 
 /// Returns the offset of an argument's lower half in a `seccomp_data`. Both architectures are little-endian.
-pub fn argument_at(number: usize) -> u32 {
+pub(crate) fn argument_at(number: usize) -> u32 {
     16 + 8 * u32::try_from(number).unwrap_or(0)
 }
 
@@ -144,7 +145,11 @@ pub fn hand_over_processor(listener: &OwnedFd) {
 }
 
 /// Answers a call although [`hand_over_processor`] is in effect, and lets the kernel choose a processor for the caller.
-pub fn answer_on_any_processor(listener: &OwnedFd, id: u64, reply: Answer) -> io::Result<()> {
+pub(crate) fn answer_on_any_processor(
+    listener: &OwnedFd,
+    id: u64,
+    reply: Answer,
+) -> io::Result<()> {
     set_flags(listener, 0);
     let answered = answer(listener, id, reply);
     hand_over_processor(listener);
@@ -157,12 +162,12 @@ fn set_flags(listener: &OwnedFd, flags: usize) {
 
 /// Returns true if the kernel ends [`receive`] when the last process with the filter exits (Linux 6.11). No harmless
 /// test shows that, so the version decides. What older kernels need works on all.
-pub fn reports_exits() -> bool {
+pub(crate) fn reports_exits() -> bool {
     is_at_least(6, 11)
 }
 
 /// Returns true if a signal can interrupt a call even after the listener has received it (before Linux 5.19).
-pub fn interrupts_received_calls() -> bool {
+pub(crate) fn interrupts_received_calls() -> bool {
     !is_at_least(5, 19)
 }
 
@@ -199,7 +204,7 @@ pub fn answer(listener: &OwnedFd, id: u64, answer: Answer) -> io::Result<()> {
 }
 
 /// Answers a call. Returns false if the caller no longer waits, because it has died or has received a signal.
-pub fn deliver(listener: &OwnedFd, id: u64, answer: Answer) -> io::Result<bool> {
+pub(crate) fn deliver(listener: &OwnedFd, id: u64, answer: Answer) -> io::Result<bool> {
     let send = |value: i64, flags| {
         let error = i32::try_from(value.min(0)).unwrap_or(0);
         let mut response = libc::seccomp_notif_resp { id, val: value.max(0), error, flags };
@@ -228,12 +233,12 @@ pub fn deliver(listener: &OwnedFd, id: u64, answer: Answer) -> io::Result<bool> 
 
 /// Gives the caller a descriptor of this file until its next execve(2), and returns the number (Linux 5.9). The call still
 /// waits for its answer.
-pub fn add_file(listener: &OwnedFd, id: u64, file: &impl AsRawFd) -> io::Result<u32> {
+pub(crate) fn add_file(listener: &OwnedFd, id: u64, file: &impl AsRawFd) -> io::Result<u32> {
     give(listener, id, file.as_raw_fd(), (0, 0), true)
 }
 
 /// Makes a descriptor of the caller lead to this file, as dup3(2) does. The call still waits for its answer.
-pub fn replace_file(
+pub(crate) fn replace_file(
     listener: &OwnedFd,
     id: u64,
     file: &impl AsRawFd,
@@ -257,12 +262,12 @@ fn give(
 }
 
 /// Waits for a call without receiving it. Returns true if no process is left that could make one.
-pub fn is_abandoned(listener: &OwnedFd) -> io::Result<bool> {
+pub(crate) fn is_abandoned(listener: &OwnedFd) -> io::Result<bool> {
     has_hung_up(listener, None)
 }
 
 /// Returns true if no process is left that could make a call. Does not wait.
-pub fn is_unused(listener: &OwnedFd) -> bool {
+pub(crate) fn is_unused(listener: &OwnedFd) -> bool {
     has_hung_up(listener, Some(&Timespec::default())).unwrap_or(false)
 }
 

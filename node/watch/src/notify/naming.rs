@@ -27,7 +27,7 @@ impl Call {
     }
 
     /// Returns the file that the call names from this argument on, such as the new name of a move.
-    pub fn file_from(&self, at: usize) -> Option<NamedFile> {
+    pub(crate) fn file_from(&self, at: usize) -> Option<NamedFile> {
         let (first, second) = (self.arguments[at], self.arguments[at + 1]);
         let (directory, address, flags, length) = match calls::describe(self.number)?.naming()? {
             Naming::Path => (libc::AT_FDCWD, first, AtFlags::empty(), 1),

@@ -32,7 +32,7 @@ pub fn filter() -> [libc::sock_filter; 5] {
 
 /// Returns the same only for calls that do not ask for the old action, as those of these shells. bash always asks, and sets
 /// its handler several times for each command.
-pub fn filter_for_shells() -> impl Iterator<Item = libc::sock_filter> {
+pub(crate) fn filter_for_shells() -> impl Iterator<Item = libc::sock_filter> {
     let unless_asked = [
         jump(JUMP_EQUAL, libc::SYS_rt_sigaction as u32, 0, 6),
         statement(LOAD, argument_at(2)),

@@ -5,7 +5,6 @@ const VARIABLE: &str = "MESH_TESTS_LOAD";
 
 /// Returns the number of cores that the owner keeps busy, if a test supplies it. The real processes, terminals and
 /// battery of this machine are then no signs of an owner.
-#[doc(hidden)]
 pub fn supplied_load() -> Option<u32> {
     let text = super::read_path(&std::env::var(VARIABLE).ok()?)?;
     Some(text.trim().parse().unwrap_or(0))

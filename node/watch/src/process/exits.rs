@@ -55,7 +55,7 @@ impl Exits {
 
     /// Watches a process. Returns false if it has already ended.
     pub fn add(&self, pid: Pid) -> bool {
-        let Some(number) = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw) else {
+        let Some(number) = super::id_of(pid) else {
             return false;
         };
         let Ok(process) = pidfd_open(number, PidfdFlags::empty()) else { return false };

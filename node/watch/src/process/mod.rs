@@ -15,10 +15,14 @@ use rustix::process::{Pid as ProcessId, test_kill_process};
 
 use crate::Pid;
 
+/// Returns the id in the form that system calls take, unless no process can have it.
+fn id_of(pid: Pid) -> Option<ProcessId> {
+    i32::try_from(pid).ok().and_then(ProcessId::from_raw)
+}
+
 /// Returns true if the process runs, or if `make` has not noticed its end yet.
 pub fn is_alive(pid: Pid) -> bool {
-    let pid = i32::try_from(pid).ok().and_then(ProcessId::from_raw);
-    pid.is_some_and(|pid| test_kill_process(pid).is_ok())
+    id_of(pid).is_some_and(|pid| test_kill_process(pid).is_ok())
 }
 
 /// Makes this process the leader of a new session. Older releases of gVisor return 0 for its id, which rustix rejects.

@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_protocol::limits::SYNC_NAME;
 use rustix::process::{
-    Pid as ProcessId, Signal, WaitId, WaitIdOptions, WaitOptions, getpgid, getpgrp, kill_process,
-    waitid, waitpid,
+    Signal, WaitId, WaitIdOptions, WaitOptions, getpgid, getpgrp, kill_process, waitid, waitpid,
 };
 
 use super::ancestors::{parent_of, status_of};
+use super::id_of;
 use super::state::{has_ended, is_about_to_handle};
 use crate::Pid;
 
@@ -107,7 +107,7 @@ impl Processes {
                 return;
             }
             for number in alive {
-                let Some(pid) = process(number) else { continue };
+                let Some(pid) = id_of(number) else { continue };
                 // It may have ended already, and be a zombie of this process or of another.
                 let _ = kill_process(pid, Signal::KILL);
                 if number != command {
@@ -121,12 +121,12 @@ impl Processes {
 
 /// Returns true if a process is in our process group, and so receives the same signals from the terminal.
 pub fn is_in_own_group(pid: Pid) -> bool {
-    process(pid).is_some_and(|pid| getpgid(Some(pid)) == Ok(getpgrp()))
+    id_of(pid).is_some_and(|pid| getpgid(Some(pid)) == Ok(getpgrp()))
 }
 
 /// Sends a signal to a process, unless it has ended.
 pub fn send(pid: Pid, signal: Signal) {
-    let _ = process(pid).map(|pid| kill_process(pid, signal));
+    let _ = id_of(pid).map(|pid| kill_process(pid, signal));
 }
 
 /// Kills the processes of a build that was killed. They know the socket of the build, which is in
@@ -142,7 +142,7 @@ pub fn kill_processes_of(place: &Path) {
             let is_of_build =
                 environment.split(|byte| *byte == 0).any(|it| it.starts_with(&variable));
             if is_of_build && !has_ended(pid) {
-                killed |= process(pid).is_some_and(|pid| kill_process(pid, Signal::KILL).is_ok());
+                killed |= id_of(pid).is_some_and(|pid| kill_process(pid, Signal::KILL).is_ok());
             }
         }
         if !killed {
@@ -159,10 +159,6 @@ fn is_of_store(pid: Pid) -> bool {
 /// Returns the number of system call filters of a process (proc_pid_status(5), Linux 5.9).
 pub(super) fn filters(pid: &str) -> u32 {
     status_of(pid, "Seccomp_filters").and_then(|count| count.parse().ok()).unwrap_or(0)
-}
-
-fn process(pid: Pid) -> Option<ProcessId> {
-    i32::try_from(pid).ok().and_then(ProcessId::from_raw)
 }
 
 /// Returns all processes with their parents.
@@ -190,7 +186,7 @@ pub fn signal_descendants(root: Pid, signal: Signal, first: impl FnOnce()) {
         found.push(child);
     }
     first();
-    for pid in found.into_iter().skip(1).filter_map(process) {
+    for pid in found.into_iter().skip(1).filter_map(id_of) {
         // It may have ended already.
         let _ = kill_process(pid, signal);
     }
@@ -209,5 +205,5 @@ pub fn all_processes() -> impl Iterator<Item = Pid> {
 /// Returns true for a child of this process. That is far cheaper than reading its parent.
 pub(super) fn is_child(pid: Pid) -> bool {
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
-    process(pid).is_some_and(|pid| waitid(WaitId::Pid(pid), options).is_ok())
+    id_of(pid).is_some_and(|pid| waitid(WaitId::Pid(pid), options).is_ok())
 }

@@ -31,7 +31,7 @@ pub fn now() -> Ticks {
 }
 
 /// Notes that this process has just started a watched command.
-pub fn add_command(pid: Pid) {
+pub(crate) fn add_command(pid: Pid) {
     let mut commands = COMMANDS.lock();
     if commands.len() >= PRUNED_AT {
         commands.retain(|pid, _| is_child(*pid));
@@ -41,19 +41,19 @@ pub fn add_command(pid: Pid) {
 
 /// Summary of the processes that a command may have left.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Remaining {
+pub(crate) struct Remaining {
     /// One of them.
     pub(crate) witness: Option<Pid>,
     /// One of them runs, or waits for a processor or a disk.
-    pub is_busy: bool,
+    pub(crate) is_busy: bool,
     /// Processor time that they and their reaped children have used.
-    pub cpu_time: Ticks,
+    pub(crate) cpu_time: Ticks,
 }
 
 impl Remaining {
     /// Searches for the processes of a command that was started at `since` and has ended. Returns `None` if all of
     /// them have ended, even if nobody has reaped them.
-    pub fn find(since: Ticks) -> Option<Self> {
+    pub(crate) fn find(since: Ticks) -> Option<Self> {
         let mut ended_before = None;
         // A process may fork and end while the list is read. The next reading then has another result.
         for _ in 0..READINGS_MAX {
