@@ -20,11 +20,11 @@ use super::{BoxError, EngineError};
 const RETURNED: &str = "thunk";
 
 /// Check that runs repeatedly during a collection. An error ends the collection.
-pub type CancelCheck<'a> = &'a dyn Fn() -> io::Result<()>;
+pub(crate) type CancelCheck<'a> = &'a dyn Fn() -> io::Result<()>;
 
 /// Stores one output, which is open for reading. Returns `None` if it is of a kind that the store cannot
 /// hold. An error of `check_cancelled` ends the collection.
-pub fn collect(
+pub(crate) fn collect(
     store: &Store,
     output: &Output,
     opened: OwnedFd,

@@ -7,7 +7,7 @@
 //! A failure of the program is part of the outcome. An [`EngineError`] is a failure of the machine, and the
 //! job may run elsewhere. The exception is [`EngineError::Refused`]: no engine can run that thunk.
 
-pub mod collect;
+mod collect;
 pub mod devices;
 pub mod early;
 pub mod engine;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::ops::Range;
-use std::os::fd::BorrowedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 
 use mesh_store::OBJECT_MTIME_S;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps};
@@ -38,6 +38,11 @@ pub(super) fn create(
             make_file(at, *mode, |file| std::io::copy(&mut from, file).map(drop))
         }
     }
+}
+
+/// Opens a file as the standard input of a program.
+pub(super) fn open_input(path: &str) -> Result<OwnedFd, StepError> {
+    rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty()).step_at("open", path)
 }
 
 /// Copies a part of a file within the kernel. The position in that file stays, because other processes share it.

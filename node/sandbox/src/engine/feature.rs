@@ -1,4 +1,4 @@
-//! The features that the probe tests, and their names in its released results.
+//! The features that the probe tests, and their names in its results.
 
 /// A feature that an engine needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

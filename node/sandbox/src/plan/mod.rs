@@ -24,7 +24,7 @@ use thiserror::Error;
 use self::devices::DeviceEdits;
 
 /// Source of the trees that a plan reads.
-pub trait Trees {
+pub(crate) trait Trees {
     /// Returns the tree of that name.
     fn tree(&self, name: ValueName) -> Result<Arc<Tree>, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -46,11 +46,11 @@ pub const COPY_FILE_BYTES: u64 = 64 * 1024;
 
 /// Maximum number of entries of a tree that is copied unless it is reused. Most compiles have a set of
 /// headers of their own, and a directory of links on the disk costs several times as much as a copy in memory.
-pub const COPY_TREE_ENTRIES: usize = 2048;
+pub(crate) const COPY_TREE_ENTRIES: usize = 2048;
 
 /// Maximum number of entries of a tree at `/` whose files are copied or mounted one by one, such as a compiler.
 /// The root then needs no overlay, which slows down every look-up of a path.
-pub const COPY_ROOT_ENTRIES: usize = 128;
+pub(crate) const COPY_ROOT_ENTRIES: usize = 128;
 
 /// Maximum size of any other tree that is copied.
 struct CopyBounds {
@@ -81,50 +81,50 @@ const COPY_OWNED_BYTES: u64 = 16 << 20;
 
 /// A whole sandbox, and the program that runs in it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ExecPlan {
+pub(crate) struct ExecPlan {
     /// Directories that are filled before anything is mounted. The first one is the root.
-    pub layers: Vec<Layer>,
+    pub(crate) layers: Vec<Layer>,
     /// Mounts in their order: outer paths before inner ones.
-    pub mounts: Vec<Mount>,
+    pub(crate) mounts: Vec<Mount>,
     /// Path of the program in the sandbox.
-    pub executable: AbsPath,
+    pub(crate) executable: AbsPath,
     /// `argv`.
-    pub arguments: Vec<String>,
+    pub(crate) arguments: Vec<String>,
     /// `NAME=value`, sorted by name.
-    pub environment: Vec<String>,
+    pub(crate) environment: Vec<String>,
     /// Working directory of the program.
-    pub working_directory: AbsPath,
+    pub(crate) working_directory: AbsPath,
     /// Standard input of the program; none: it is empty.
-    pub stdin: Option<ValueName>,
+    pub(crate) stdin: Option<ValueName>,
     /// Paths of the outputs, in the order of their tags.
-    pub outputs: Vec<AbsPath>,
+    pub(crate) outputs: Vec<AbsPath>,
 }
 
 /// A directory of files that are created one by one. It may be the upper layer of an overlay over trees.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Layer {
+pub(crate) struct Layer {
     /// Its path in the sandbox.
-    pub at: AbsPath,
+    pub(crate) at: AbsPath,
     /// Trees below it, upper ones first. Without any, the layer is an ordinary directory.
-    pub lower: Vec<Lower>,
+    pub(crate) lower: Vec<Lower>,
     /// Its own entries. Paths are relative to `at`; missing parents are created.
-    pub entries: BTreeMap<String, Entry>,
+    pub(crate) entries: BTreeMap<String, Entry>,
     /// True if the job may write anywhere in it.
-    pub writable: bool,
+    pub(crate) writable: bool,
 }
 
 /// A directory of a materialised tree.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Lower {
+pub(crate) struct Lower {
     /// The tree.
-    pub tree: ValueName,
+    pub(crate) tree: ValueName,
     /// Relative path of the directory in the tree; empty for the tree itself.
-    pub below: String,
+    pub(crate) below: String,
 }
 
 /// An entry that is created in a layer.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Entry {
+pub(crate) enum Entry {
     /// A directory, mode 0755.
     Directory,
     /// A directory for temporary files, mode 1777.
@@ -146,16 +146,16 @@ pub enum Entry {
 
 /// One mount.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Mount {
+pub(crate) struct Mount {
     /// The mount point.
-    pub at: AbsPath,
+    pub(crate) at: AbsPath,
     /// The file system or file that is mounted there.
-    pub what: MountKind,
+    pub(crate) what: MountKind,
 }
 
 /// Kind of a mount.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum MountKind {
+pub(crate) enum MountKind {
     /// An overlay of the layer with this index over its trees.
     Overlay(usize),
     /// A bind of the directory to itself, which stays writable when its surroundings become read-only.
@@ -232,14 +232,9 @@ pub enum PlanError {
 }
 
 impl ExecPlan {
-    /// Plans the sandbox of a thunk whose sources are all values.
-    pub fn new(thunk: &Thunk, trees: &dyn Trees) -> Result<Self, PlanError> {
-        Self::with_additions(thunk, trees, &DeviceEdits::default(), false)
-    }
-
-    /// Plans the same with the files and variables of devices, which replace those of the thunk, and
-    /// with the files for [huge pages](crate::huge_pages).
-    pub(crate) fn with_additions(
+    /// Plans the sandbox of a thunk whose sources are all values. Adds the files and variables of devices, which replace
+    /// those of the thunk, and the files for [huge pages](crate::huge_pages).
+    pub(crate) fn new(
         thunk: &Thunk,
         trees: &dyn Trees,
         devices: &DeviceEdits,

@@ -11,8 +11,13 @@ use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{Function, Input, Limits, Output, Platform, Thunk, ThunkSpec};
 use mesh_protocol::tree::{Tree, TreeEntry};
 
+use super::devices::DeviceEdits;
 use super::resolve::PathResolver;
 use super::{COPY_ROOT_ENTRIES, COPY_TREE_ENTRIES, Entry, ExecPlan, MountKind, PlanError, Trees};
+
+fn plan_of(thunk: &Thunk, trees: &dyn Trees) -> Result<ExecPlan, PlanError> {
+    ExecPlan::new(thunk, trees, &DeviceEdits::default(), false)
+}
 
 #[derive(Default)]
 struct World {
@@ -50,7 +55,7 @@ impl World {
     }
 
     fn show(&self, spec: ThunkSpec) -> String {
-        let plan = ExecPlan::new(&Thunk::try_from(spec).unwrap(), self).unwrap();
+        let plan = plan_of(&Thunk::try_from(spec).unwrap(), self).unwrap();
         let mut text = String::new();
         for layer in &plan.layers {
             let writable = if layer.writable { " writable" } else { "" };
@@ -315,7 +320,7 @@ fn invalid_inputs_are_refused() {
     let tree =
         world.add_tree("tree", &[("loop", endless), ("l", TreeEntry::Symlink("d".to_owned()))]);
     let plan = |inputs: &[(&str, Input)]| {
-        ExecPlan::new(&Thunk::try_from(spec(inputs, "/home/out")).unwrap(), &world).unwrap_err()
+        plan_of(&Thunk::try_from(spec(inputs, "/home/out")).unwrap(), &world).unwrap_err()
     };
     let tree = ("/t", Input::tree(tree));
     let endless = plan(&[tree.clone(), ("/t/loop/x", Input::file(small))]);
@@ -339,7 +344,7 @@ fn two_large_files_at_one_path_are_refused() {
     let inputs =
         [("/t", Input::tree(tree)), ("/t/d/x", Input::file(one)), ("/t/l/x", Input::file(other))];
     let thunk = Thunk::try_from(spec(&inputs, "/home/out")).unwrap();
-    let conflict = ExecPlan::new(&thunk, &world).unwrap_err();
+    let conflict = plan_of(&thunk, &world).unwrap_err();
     assert!(matches!(conflict, PlanError::Conflict(_)), "{conflict}");
 }
 
@@ -356,7 +361,7 @@ fn the_total_of_copied_trees_is_bounded() {
     for number in 0..places {
         spec.inputs.insert(path(&format!("/t/{number}")), Input::tree(tree));
     }
-    let plan = ExecPlan::new(&Thunk::try_from(spec).unwrap(), &world).unwrap();
+    let plan = plan_of(&Thunk::try_from(spec).unwrap(), &world).unwrap();
     let copied = plan.layers[0].entries.len();
     assert!(
         (limits::THUNK_ENTRIES / 2..=limits::THUNK_ENTRIES + places).contains(&copied),

@@ -17,7 +17,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use mesh_watch::process::state::has_ended;
-use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
+use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::identity::NOBODY;
@@ -212,9 +212,8 @@ fn prepare_in(kind: Kind, directory: &Path) -> Option<OwnedFd> {
 /// Opens and locks a launcher's directory. The lock lasts as long as the descriptor. Returns `None` if
 /// another process has the lock.
 fn lock_directory(directory: &Path) -> Option<OwnedFd> {
-    let lock = rustix::fs::open(directory, LOCKABLE, Mode::empty()).ok()?;
-    rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive).ok()?;
-    Some(lock)
+    let lock = fs::File::from(rustix::fs::open(directory, LOCKABLE, Mode::empty()).ok()?);
+    lock.try_lock().is_ok().then(|| lock.into())
 }
 
 /// Removes the groups of launchers that were killed. The ids of launchers in other pid namespaces mean

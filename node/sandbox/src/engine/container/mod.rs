@@ -26,7 +26,6 @@ use std::os::fd::{AsFd, OwnedFd};
 use mesh_protocol::thunk::Isolation;
 use mesh_watch::notify;
 use rustix::event::{PollFd, PollFlags};
-use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::{DumpableBehavior, Signal};
 
@@ -34,6 +33,7 @@ use self::broker::Broker;
 use self::places::Places;
 use self::user::JobUser;
 use super::cgroup::LauncherCgroups;
+use super::entries::open_input;
 use super::filter::{self, JobFilter};
 use super::init::lookups::{self, LookupLog};
 use super::init::oom_score::OomScore;
@@ -55,9 +55,7 @@ impl ContainerLauncher {
     pub(super) fn set_up(isolation: Isolation, single: SingleThreaded) -> Result<Self, StepError> {
         check(isolation, &single)?;
         merged::create_parent()?;
-        let filter = JobFilter::compile()
-            .map_err(|_| Errno::INVAL)
-            .step("compile the system call filter")?;
+        let filter = JobFilter::compile()?;
         Ok(Self { single, isolation, filter })
     }
 
@@ -161,8 +159,7 @@ impl ContainerLauncher {
         let spec = job.read_spec()?;
         let (root, unprotected) = root::lay_out(&spec, job.small_files.as_fd(), user)?;
         let input = spec.stdin.as_deref().unwrap_or("/dev/null");
-        let stdin = rustix::fs::open(input, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
-        let stdin = stdin.step_at("open", input)?;
+        let stdin = open_input(input)?;
         // A job may open them again, as /dev/stdout.
         for stream in [&job.stdout, &job.stderr] {
             std::os::unix::fs::fchown(stream, Some(user.id), Some(user.id))

@@ -20,6 +20,7 @@ use seccompiler::{
 };
 
 use self::syscalls::{ALLOWED, FORBIDDEN, LAUNCHER_ONLY, architecture};
+use super::ipc::{Step, StepError};
 
 const NEW_NAMESPACES: libc::c_int = libc::CLONE_NEWUSER
     | libc::CLONE_NEWNS
@@ -81,8 +82,9 @@ pub(super) struct JobFilter(BpfProgram);
 
 impl JobFilter {
     /// Compiles the filter. Each launcher does this once.
-    pub(super) fn compile() -> Result<Self, BackendError> {
-        deny_filter(job_rules()?).map(Self)
+    pub(super) fn compile() -> Result<Self, StepError> {
+        let program = job_rules().and_then(deny_filter).map_err(|_| Errno::INVAL);
+        program.map(Self).step("compile the system call filter")
     }
 
     /// Installs the filter for this process and its children.

@@ -22,7 +22,6 @@ use std::time::{Duration, Instant};
 use mesh_protocol::time::Span;
 use mesh_watch::notify;
 use rustix::event::{PollFd, PollFlags, Timespec};
-use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::{DumpableBehavior, Signal};
 
@@ -31,6 +30,7 @@ use self::oom_score::OomScore;
 use self::processes::JobProcesses;
 use self::program::Program;
 use super::cgroup::JobCgroup;
+use super::entries::open_input;
 use super::filter::JobFilter;
 use super::ipc::{
     self, OomCause, Order, OtherFiles, ProgramExit, SandboxEvent, SandboxSpec, Step, StepError,
@@ -176,14 +176,10 @@ fn prepare(
     let _ = process::unshare(libc::CLONE_NEWCGROUP, context.single);
     // Both paths are on read-only mounts. Otherwise the job, whose user owns these files, could change their
     // mode and times through a descriptor that was only opened for reading.
-    let open = |path: &str| {
-        rustix::fs::open(path, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty())
-            .step_at("open", path)
-    };
-    let stored = spec.stdin.as_ref().map(|path| open(&format!("{}/{path}", mounts::STORE)));
+    let stored = spec.stdin.as_ref().map(|path| open_input(&format!("{}/{path}", mounts::STORE)));
     let stored = stored.transpose()?;
     rootfs::build(&spec, job.small_files.as_fd())?;
-    let stdin = stored.map_or_else(|| open("/dev/null"), Ok)?;
+    let stdin = stored.map_or_else(|| open_input("/dev/null"), Ok)?;
     Ok((spec, stdin))
 }
 

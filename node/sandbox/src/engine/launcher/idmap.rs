@@ -15,12 +15,13 @@
 use std::fs::File;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
+use libc::{MOUNT_ATTR_IDMAP, MOUNT_ATTR_NODEV, MOUNT_ATTR_NOSUID, MOUNT_ATTR_RDONLY};
 use rustix::fs::CWD;
 use rustix::io::Errno;
 use rustix::mount::OpenTreeFlags;
 use rustix::pipe::PipeFlags;
 
-use super::namespaces::NOBODY;
+use crate::engine::identity::NOBODY;
 use crate::engine::process::{self, Cloned, SingleThreaded};
 
 /// First Linux version with overlays over ID-mapped mounts.
@@ -28,21 +29,6 @@ const KERNEL_MIN: (u32, u32) = (5, 19);
 
 /// Directory of the objects in the store.
 const BLOBS: &str = "blobs";
-
-/// `linux/mount.h`
-const MOUNT_ATTR_RDONLY: u64 = 0x1;
-const MOUNT_ATTR_NOSUID: u64 = 0x2;
-const MOUNT_ATTR_NODEV: u64 = 0x4;
-const MOUNT_ATTR_IDMAP: u64 = 0x0010_0000;
-
-/// `struct mount_attr`
-#[repr(C)]
-struct Attributes {
-    set: u64,
-    clear: u64,
-    propagation: u64,
-    user_namespace: u64,
-}
 
 /// Creates a detached mount of the working directory, which is the store's root, for jobs of root. Returns
 /// `None` for ordinary users, who need none, and if the machine does not support it.
@@ -98,11 +84,11 @@ fn user_namespace(user: u32, group: u32, single: &SingleThreaded) -> Result<Owne
 }
 
 fn map_owners(mount: BorrowedFd<'_>, users: BorrowedFd<'_>) -> Result<(), Errno> {
-    let attributes = Attributes {
-        set: MOUNT_ATTR_IDMAP | MOUNT_ATTR_RDONLY | MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV,
-        clear: 0,
+    let attributes = libc::mount_attr {
+        attr_set: MOUNT_ATTR_IDMAP | MOUNT_ATTR_RDONLY | MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV,
+        attr_clr: 0,
         propagation: 0,
-        user_namespace: users.as_raw_fd() as u64,
+        userns_fd: users.as_raw_fd() as u64,
     };
     let flags = libc::AT_EMPTY_PATH | libc::AT_RECURSIVE;
     // SAFETY: the path is an empty string with its zero byte, and the kernel reads as many bytes of
@@ -114,7 +100,7 @@ fn map_owners(mount: BorrowedFd<'_>, users: BorrowedFd<'_>) -> Result<(), Errno>
             c"".as_ptr(),
             flags,
             &raw const attributes,
-            size_of::<Attributes>(),
+            size_of_val(&attributes),
         )
     };
     if result < 0 {

@@ -251,9 +251,7 @@ impl Launcher {
         // Last, because a change of the user resets this signal.
         rustix::process::set_parent_process_death_signal(Some(Signal::KILL))
             .step("set the signal for the engine's end")?;
-        let filter = JobFilter::compile()
-            .map_err(|_| Errno::INVAL)
-            .step("compile the system call filter")?;
+        let filter = JobFilter::compile()?;
         filter::install_for_launcher().map_err(|_| Errno::INVAL).step("filter system calls")?;
         let tried = config.is_tried.then(|| probe::build_sandbox(&filter, &single)).transpose()?;
         Ok(Self {

@@ -87,7 +87,7 @@ pub(super) fn run() -> i32 {
         process::loopback_up().step("bring the loopback up")
     });
     run_test(&mut results, &single, Feature::Filters, 0, || {
-        let filter = JobFilter::compile().map_err(|_| Errno::INVAL).step("compile")?;
+        let filter = JobFilter::compile()?;
         filter::install_for_launcher().map_err(|_| Errno::NOSYS).step("install")?;
         filter.install().map_err(|_| Errno::NOSYS).step("install")
     });
@@ -156,8 +156,7 @@ impl ProbeResult {
 fn test_sandbox(single: &SingleThreaded) -> Result<(), StepError> {
     rustix::process::chdir("/").step("enter /")?;
     namespaces::enter(single, None, &[])?;
-    let filter =
-        JobFilter::compile().map_err(|_| Errno::INVAL).step("compile the system call filter")?;
+    let filter = JobFilter::compile()?;
     filter::install_for_launcher().map_err(|_| Errno::NOSYS).step("filter system calls")?;
     build_sandbox(&filter, single).map(drop)
 }

@@ -11,7 +11,9 @@ use mesh_store::OBJECT_MTIME_S;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps};
 use rustix::io::Errno;
 
-use super::names::{CALLS, DECLINED, LIBRARY, LOOKUPS, ROOT, STARTED, STARTING, STARTS};
+use super::names::{
+    CALL_COUNT, CALLS, DECLINED, LIBRARY, LOOKUPS, ROOT, STARTED, STARTING, STARTS,
+};
 use super::questions::Questions;
 use super::{calls, links};
 use crate::engine::entries;

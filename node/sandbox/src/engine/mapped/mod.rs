@@ -18,12 +18,12 @@ mod start;
 
 use std::os::fd::{AsFd, OwnedFd};
 
-use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 use rustix::process::Resource;
 
 use self::directory::JobDirectory;
 use super::cgroup::LauncherCgroups;
+use super::entries::open_input;
 use super::init::processes::JobProcesses;
 use super::init::program::{Program, set_limit};
 use super::init::{Init, JobFds};
@@ -72,9 +72,7 @@ impl MappedLauncher {
         let _ = ipc::send(&job.socket, &SandboxEvent::Started, &[ended.as_fd()]);
         let prepared = job.read_spec().and_then(|mut spec| {
             let directory = JobDirectory::lay_out(&mut spec, job.small_files.as_fd())?;
-            let input = spec.stdin.as_deref().unwrap_or("/dev/null");
-            let stdin = rustix::fs::open(input, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
-            Ok((stdin.step_at("open", input)?, spec, directory))
+            Ok((open_input(spec.stdin.as_deref().unwrap_or("/dev/null"))?, spec, directory))
         });
         let JobFds { socket, stdout, stderr, .. } = job;
         let (stdin, spec, mut directory) = match prepared {

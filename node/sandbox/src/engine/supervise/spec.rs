@@ -31,7 +31,7 @@ pub(crate) fn prepare(
     if Platform::host() != Some(limits.platform) {
         return Err(PlanError::Platform(limits.platform).into());
     }
-    let plan = ExecPlan::with_additions(thunk, store, devices, options.huge_pages)?;
+    let plan = ExecPlan::new(thunk, store, devices, options.huge_pages)?;
     let mut builder = SpecBuilder { store, small_files: store.small_files()?, copied_bytes: 0 };
     let layers = plan.layers.iter().map(|layer| builder.layer(layer)).collect::<Result<_, _>>()?;
     let mount = |mount: &crate::plan::Mount| {
