@@ -51,16 +51,13 @@ pub use diagnostics::{DiagnosticFormat, StaleObject, TerminalInfo};
 pub use identity::Inode;
 pub use model::{JOBSERVER, width_argument};
 pub use overwrite::{OverwriteMode, has_default_acl};
-pub use path_binding::{
-    CROSSES_ROOT, PathBinding, PathMapping, PathRemedy, RELATIVE_NAMES, RUN_PATH,
-};
-pub use plan::{
-    Call, FileSource, Files, PathDependence, Plan, PlannedOutput, PlannedThunk, ReadError, Settings,
-};
+pub use path_binding::{PathBinding, PathDependence, PathMapping, PathRemedy, RELATIVE_NAMES};
+pub use plan::{Call, FileSource, Files, Plan, PlannedOutput, PlannedThunk, ReadError, Settings};
 use reason::FrontendError;
 pub use reason::LocalReason;
 pub use tool::{
-    Tool, first_by_name, is_executable, is_linter, plain_path, tool_names_in, tools_in,
+    Tool, first_by_name, is_executable, is_linter, path_without, plain_path, tool_names_in,
+    tools_in,
 };
 pub use toolchain::closure::{is_general_library, likely_libraries};
 pub use toolchain::elf::{libraries_of, loaded_length, loader_of, uses_origin};
@@ -70,26 +67,13 @@ pub use view::store_files::{StoreFiles, regular_file};
 #[derive(Default)]
 pub struct Frontends {
     settings: Settings,
-    mapping: PathMapping,
-    unifies_colours: bool,
     caches: Caches,
 }
 
 impl Frontends {
     /// Creates frontends with empty caches.
     pub fn new(settings: Settings) -> Self {
-        Self { mapping: settings.map_paths.into(), settings, ..Self::default() }
-    }
-
-    /// Replaces [`Settings::map_paths`] for the calls of modelled tools.
-    pub fn with_mapping(self, mapping: PathMapping) -> Self {
-        Self { mapping, ..self }
-    }
-
-    /// Gives compiles the same thunk, whatever they choose for the colours of messages. The caller then also removes the
-    /// colours on a terminal if the call [refuses them](refuses_colours).
-    pub fn with_unified_colours(self) -> Self {
-        Self { unifies_colours: true, ..self }
+        Self { settings, caches: Caches::default() }
     }
 
     /// Returns true if a tool with this name has a model.
@@ -115,17 +99,13 @@ impl Frontends {
         files: &dyn Files,
     ) -> Vec<String> {
         // With `Debug`, only an expansion could show that the code does not see the difference.
-        if self.mapping != PathMapping::All || !matches!(reason, LocalReason::MacroAccess(_)) {
+        if self.settings.mapping != PathMapping::All
+            || !matches!(reason, LocalReason::MacroAccess(_))
+        {
             return Vec::new();
         }
-        let Ok(context) = Context::new(&self.settings, &self.caches, call, files) else {
-            return Vec::new();
-        };
-        model::installation_maps(context.with(
-            HeaderDiscovery::Alone,
-            self.mapping,
-            self.unifies_colours,
-        ))
+        Context::new(&self.settings, &self.caches, call, files)
+            .map_or_default(model::installation_maps)
     }
 
     /// Returns what the second key of a planned thunk leaves out, if it has one. Reads its sources and headers.
@@ -156,11 +136,12 @@ impl Frontends {
         let Some(tool) = Tool::at(&call.program) else {
             return (Plan::Local(LocalReason::Unclear("not a modelled tool")), KeyParts::default());
         };
-        let planned = Context::new(&self.settings, &self.caches, call, files).and_then(|context| {
-            let parts = Rc::clone(&context.key_parts);
-            let context = context.with(scanning, self.mapping, self.unifies_colours);
-            Ok((model::plan(tool, context)?, parts.take()))
-        });
+        let planned =
+            Context::new(&self.settings, &self.caches, call, files).and_then(|mut context| {
+                let parts = Rc::clone(&context.key_parts);
+                context.scanning = scanning;
+                Ok((model::plan(tool, context)?, parts.take()))
+            });
         match planned {
             Ok((thunk, parts)) => (Plan::Thunk(Box::new(thunk)), parts),
             Err(FrontendError::Local(reason)) => (Plan::Local(reason), KeyParts::default()),

@@ -1,6 +1,6 @@
 //! The neutral path that stands for the root of a project in shared outputs, and its replacement by the real one.
 //!
-//! With [`Settings::map_paths`](crate::Settings::map_paths), debug information and run paths name [`NEUTRAL_ROOT`]. The store
+//! With [`Settings::mapping`](crate::Settings::mapping), debug information and run paths name [`neutral_root`]. The store
 //! keeps such an output as it is, and each build writes its own root into the file that it makes of it. No offset in the
 //! file changes, because the neutral path is longer than the real one.
 
@@ -10,7 +10,6 @@ use std::ops::Range;
 use std::sync::LazyLock;
 
 use memchr::memmem;
-use mesh_protocol::relocation::markers;
 use object::read::archive::ArchiveFile;
 use object::read::elf::{CompressionHeader as _, FileHeader, SectionHeader as _};
 use object::{Endianness, elf};
@@ -18,11 +17,8 @@ use object::{Endianness, elf};
 const WITH_GAP: &str = "/proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self/root\
                         /proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self cwd";
 
-/// A long spelling of the working directory that no tool shortens. It is a [marker](markers).
-pub const NEUTRAL_ROOT: &str =
-    markers::text_of(&markers::filled::<{ WITH_GAP.len() }>(WITH_GAP, b'/'));
-
-/// Returns [`NEUTRAL_ROOT`], without putting it into the program.
+/// Returns a long spelling of the working directory that no tool shortens. It is a
+/// [marker](mesh_protocol::relocation::markers), so this program must not contain it.
 pub fn neutral_root() -> &'static str {
     static PATH: LazyLock<String> = LazyLock::new(|| black_box(WITH_GAP).replace(' ', "/"));
     &PATH
@@ -217,7 +213,7 @@ mod tests {
     #[test]
     fn the_neutral_root_is_that_of_all_releases() {
         let released = "/proc/self/root".repeat(10) + "/proc/self/cwd";
-        assert_eq!([NEUTRAL_ROOT, neutral_root()], [&released; 2]);
+        assert_eq!(neutral_root(), released);
     }
 
     #[test]
@@ -238,7 +234,7 @@ mod tests {
             let padded = format!("{root:/>0$}/src\0", neutral_root().len());
             assert_eq!(replaced("@/src\0", is_table, root), padded);
         }
-        assert_eq!(replaced("@\0", true, &long), format!("{NEUTRAL_ROOT}\0"));
+        assert_eq!(replaced("@\0", true, &long), format!("{}\0", neutral_root()));
     }
 
     #[test]

@@ -5,12 +5,6 @@ use std::fmt::{self, Display};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Text of [`PathBinding::RunPath`].
-pub const RUN_PATH: &str = "a run path";
-
-/// Text of [`PathBinding::CrossesRoot`].
-pub const CROSSES_ROOT: &str = "a link or `..` that crosses the root";
-
 /// Paths that may differ from those of a plain build, so that copies of a project share more steps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
@@ -123,10 +117,10 @@ pub enum PathBinding {
     #[error("unusual characters in the path")]
     UnusualRoot,
     /// A link writes the path as a run path, or reads a library with one.
-    #[error("{RUN_PATH}")]
+    #[error("a run path")]
     RunPath,
     /// The step reaches a file through the name of the root, or through its parent.
-    #[error("{CROSSES_ROOT}")]
+    #[error("a link or `..` that crosses the root")]
     CrossesRoot,
     /// The step runs in the common root, but names a source by a path that other copies do not have.
     #[error("a source beside the root")]
@@ -193,7 +187,7 @@ impl PathBinding {
 }
 
 impl PathRemedy {
-    /// Decodes the remedy from a stored record, whose released format has only the text of the reason.
+    /// Decodes the remedy from a stored record, which has only the text of the reason.
     pub fn of_stored_reason(text: &str) -> Option<Self> {
         REMEDIES.iter().find(|(binding, _)| binding.to_string() == text).map(|(_, remedy)| *remedy)
     }
@@ -209,17 +203,21 @@ impl Display for PathRemedy {
     }
 }
 
-/// Use that a tool makes of the path of its project.
+/// Dependence of a result on the path of its project.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum PathUse {
+pub enum PathDependence {
+    /// The result probably does not depend on it.
     No,
-    /// Only in debug information, which may name the common root of all projects instead.
+    /// Only the debug information depends on it, and may name the common root of all projects instead
+    /// ([`PathMapping`]).
     DebugInformation,
+    /// The result depends on it, for this reason.
     Bound(PathBinding),
 }
 
-impl PathUse {
-    pub(crate) fn binding(self) -> Option<PathBinding> {
+impl PathDependence {
+    /// Returns the reason why the result depends on the path, if it does.
+    pub fn binding(&self) -> Option<&PathBinding> {
         if let Self::Bound(binding) = self { Some(binding) } else { None }
     }
 }

@@ -13,7 +13,7 @@ use thiserror::Error;
 
 use crate::diagnostics::DiagnosticFormat;
 use crate::overwrite::OverwriteMode;
-use crate::path_binding::{PathBinding, PathRemedy, PathUse};
+use crate::path_binding::{PathBinding, PathDependence, PathMapping, PathRemedy};
 use crate::reason::LocalReason;
 use crate::tool::plain_path;
 
@@ -24,8 +24,11 @@ pub struct Settings {
     pub hidden_directories: Vec<PathBuf>,
     /// Relocation of the project, if thunks should not depend on its path.
     pub relocation: Option<Arc<Relocation>>,
-    /// Replaces the path of the project by `.` in what compilers write.
-    pub map_paths: bool,
+    /// Paths that may differ from those of a plain build.
+    pub mapping: PathMapping,
+    /// Gives compiles the same thunk, whatever they choose for the colours of messages. The caller then also removes the
+    /// colours on a terminal if the call [refuses them](crate::refuses_colours).
+    pub unifies_colours: bool,
     /// Directory of this user's state, in which models keep what is costly to find out again.
     pub home: Option<PathBuf>,
     /// Rule for the variables that a thunk may contain.
@@ -137,8 +140,6 @@ pub struct PlannedThunk {
     pub description: String,
     /// Dependence of the result on the path of the project.
     pub path_dependence: PathDependence,
-    /// The reason whose text [`PathDependence::Yes`] has.
-    pub path_binding: Option<PathBinding>,
     /// Directories outside of the project that move with it.
     pub installations: Installations,
     /// Width of the caller's terminal, if rustc was asked to fit its messages into it, and the thunk is not. The caller
@@ -149,33 +150,15 @@ pub struct PlannedThunk {
 }
 
 impl PlannedThunk {
+    /// Returns the reason why other copies of the project cannot use the result.
+    pub fn path_obstacle(&self) -> Option<&PathBinding> {
+        let of_source = self.has_source_beside_root.then_some(&PathBinding::SourceBesideRoot);
+        self.path_dependence.binding().or(of_source)
+    }
+
     /// Returns the change with which other copies of the project could use the result, if they cannot now.
     pub fn path_remedy(&self) -> Option<PathRemedy> {
-        let of_source = self.has_source_beside_root.then_some(PathBinding::SourceBesideRoot);
-        self.path_binding.as_ref().or(of_source.as_ref())?.remedy()
-    }
-}
-
-/// Dependence of a result on the path of its project.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub enum PathDependence {
-    /// The result probably does not depend on it.
-    #[default]
-    No,
-    /// Only the debug information depends on it, and may name the common root of all projects instead
-    /// ([`Settings::map_paths`]).
-    DebugInformation,
-    /// The result depends on it, for this reason.
-    Yes(String),
-}
-
-impl From<&PathUse> for PathDependence {
-    fn from(used: &PathUse) -> Self {
-        match used {
-            PathUse::No => Self::No,
-            PathUse::DebugInformation => Self::DebugInformation,
-            PathUse::Bound(binding) => Self::Yes(binding.to_string()),
-        }
+        self.path_obstacle()?.remedy()
     }
 }
 

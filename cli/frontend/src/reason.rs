@@ -117,7 +117,7 @@ pub enum LocalReason {
     #[error("{0} writes times into its output")]
     NotDeterministic(String),
     /// The compiler with this name has no model.
-    #[error("{start}{0}", start = Self::UNKNOWN_COMPILER)]
+    #[error("unknown compiler {0}")]
     UnknownCompiler(String),
     /// The compiler is a script.
     #[error("{0} is a script")]
@@ -149,9 +149,6 @@ pub enum LocalReason {
 }
 
 impl LocalReason {
-    /// Beginning of the text of [`LocalReason::UnknownCompiler`].
-    pub const UNKNOWN_COMPILER: &str = "unknown compiler ";
-
     /// Returns true if the call is an ordinary one, whose files the model cannot find or no sandbox can have.
     pub fn is_gap_in_model(&self) -> bool {
         matches!(

@@ -229,6 +229,17 @@ pub fn plain_path(tool: &Path) -> Option<PathBuf> {
     }
 }
 
+/// Returns the paths that a program may have in the absolute directories of a value of `PATH`.
+pub(crate) fn places_in(path: &str, name: &Path) -> impl Iterator<Item = PathBuf> {
+    path.split(':').filter(|it| it.starts_with('/')).map(move |it| Path::new(it).join(name))
+}
+
+/// Removes directories from the value of `PATH`.
+pub fn path_without(path: &str, directories: &[PathBuf]) -> String {
+    let is_kept = |place: &&str| directories.iter().all(|it| it != Path::new(place));
+    path.split(':').filter(is_kept).collect::<Vec<_>>().join(":")
+}
+
 /// Returns true if `path` is a regular file with an execute bit.
 pub(crate) fn is_program(path: &Path) -> bool {
     std::fs::metadata(path).is_ok_and(|found| is_executable(&found))

@@ -39,11 +39,10 @@ pub use mode::ExecutionMode;
 pub use options::{BuildOptions, CallService};
 pub use output::presenter::{FinishedStep, Presenter};
 pub use pass::SANDBOX_FAILED;
-pub use prediction::{PredictedStep, Unmodelled, predict, predict_with};
-pub use project::BESIDE_ROOT;
+pub use prediction::{PredictedStep, Unmodelled, predict_with};
 pub use resources::ExecutionResources;
 pub use slots::build_command::jobs_limit;
-pub use supervisor::{BuildEnd, check_limits, plain, supervise, supervise_with};
+pub use supervisor::{BuildEnd, check_limits, plain, supervise_with};
 pub use tree_lock::directory_of;
 
 /// Runs as a helper if this process was started as one: the cleanup process, the orphan handler, a

@@ -35,26 +35,21 @@ pub struct Unmodelled {
 }
 
 /// Predicts a call for the project with this root.
-pub fn predict(
-    store: &Store,
-    root: &Path,
-    map_paths: bool,
-    call: &Call,
-) -> Result<Result<PredictedStep, Unmodelled>, BuildError> {
-    predict_with(store, root, map_paths.into(), call)
-}
-
-/// Predicts a call with any mapping.
 pub fn predict_with(
     store: &Store,
     root: &Path,
     mapping: PathMapping,
     call: &Call,
 ) -> Result<Result<PredictedStep, Unmodelled>, BuildError> {
-    let (relocation, map_paths) = (project::relocation(root), mapping.is_on());
-    let settings = Settings { relocation: relocation.clone(), map_paths, ..Settings::default() };
-    let frontends = Frontends::new(settings).with_mapping(mapping).with_unified_colours();
-    let files = StoreFiles::new(store.clone()).with_mapped_root(map_paths.then_some(root));
+    let relocation = project::relocation(root);
+    let settings = Settings {
+        relocation: relocation.clone(),
+        mapping,
+        unifies_colours: true,
+        ..Settings::default()
+    };
+    let frontends = Frontends::new(settings);
+    let files = StoreFiles::new(store.clone()).with_mapped_root(mapping.is_on().then_some(root));
     let (plan, parts) = frontends.plan_keyed(call, &files);
     let planned = match plan {
         Plan::Thunk(planned) => *planned,
@@ -73,8 +68,7 @@ pub fn predict_with(
     let (name, _) = encoded.map_err(|error| BuildError::new(ErrorKind::Internal, error))?;
     let variant = project::relocation_of(relocation.as_ref(), &planned);
     let known = find_result(store, variant.as_deref(), name, &planned.thunk)?;
-    let path_bound = project::path_dependence(relocation.is_some(), &planned);
-    let path_bound = path_bound.or_else(|| project::other_obstacle(&planned));
+    let path_bound = project::path_bound(relocation.is_some(), &planned);
     let relocated = variant.and_then(|it| it.thunk(&planned.thunk));
     let shared_name = relocated.as_ref().and_then(|it| it.encode().ok()).map_or(name, |it| it.0);
     let is_found = |key| {

@@ -3,11 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use mesh_frontend::{PathDependence, PlannedThunk};
+use mesh_frontend::{PathBinding, PathDependence, PlannedThunk};
 use mesh_protocol::relocation::Relocation;
-
-/// Reason for a step that runs in the common root, but names a source by a path that other copies do not have.
-pub const BESIDE_ROOT: &str = "a source beside the root";
 
 /// Returns the relocation of a project. Returns `None` if its path has unusual characters.
 pub(crate) fn relocation(root: &Path) -> Option<Arc<Relocation>> {
@@ -21,22 +18,16 @@ pub(crate) fn relocation_of(
 ) -> Option<Arc<Relocation>> {
     let relocation = (**relocation?).clone().with_installations(planned.installations.clone());
     Some(Arc::new(match planned.path_dependence {
-        PathDependence::Yes(_) => return None,
+        PathDependence::Bound(_) => return None,
         PathDependence::No => relocation,
         PathDependence::DebugInformation => relocation.accepting_in_objects(),
     }))
 }
 
-/// Returns the reason why a call has to run at the path of its project.
-pub(crate) fn path_dependence(has_relocation: bool, planned: &PlannedThunk) -> Option<String> {
-    match planned.path_dependence {
-        _ if !has_relocation => Some("unusual characters in the path".to_owned()),
-        PathDependence::No | PathDependence::DebugInformation => None,
-        PathDependence::Yes(ref reason) => Some(reason.clone()),
+/// Returns the reason why other copies of the project cannot use the result of a call.
+pub(crate) fn path_bound(has_relocation: bool, planned: &PlannedThunk) -> Option<String> {
+    match has_relocation {
+        true => planned.path_obstacle().map(PathBinding::to_string),
+        false => Some(PathBinding::UnusualRoot.to_string()),
     }
-}
-
-/// Returns the reason why other copies of the project cannot use a result, although [`path_dependence`] has found none.
-pub(crate) fn other_obstacle(planned: &PlannedThunk) -> Option<String> {
-    planned.has_source_beside_root.then(|| BESIDE_ROOT.to_owned())
 }

@@ -68,18 +68,7 @@ pub struct BuildEnd {
     pub bytes: (u64, u64),
 }
 
-/// Runs a build to its end.
-pub fn supervise(
-    options: &BuildOptions,
-    home: &Path,
-    store: &Store,
-    console: &Arc<dyn Presenter>,
-    runtime: Runtime,
-) -> Result<BuildEnd, BuildError> {
-    supervise_with(options, options.map_paths.into(), home, store, console, runtime)
-}
-
-/// Runs a build with a mapping in place of [`BuildOptions::map_paths`].
+/// Runs a build to its end, with this mapping of paths.
 pub fn supervise_with(
     options: &BuildOptions,
     mapping: PathMapping,
@@ -165,21 +154,14 @@ pub fn check_limits() -> Result<(), BuildError> {
     }
 }
 
-/// End of the note about a build without mesh.
-pub(crate) const PLAIN: &str = "building as if mesh were absent";
-
 /// Runs a build as if mesh were absent, and reports the reason.
 pub async fn plain(
     options: &BuildOptions,
     console: &dyn Presenter,
     reason: &dyn std::fmt::Display,
 ) -> Result<BuildEnd, BuildError> {
-    console.note(&format_args!("{reason}; {PLAIN}"));
+    console.note(&format_args!("{reason}; building as if mesh were absent"));
     let _sharing = console.hide_block();
-    run_unsupervised(options).await
-}
-
-pub(crate) async fn run_unsupervised(options: &BuildOptions) -> Result<BuildEnd, BuildError> {
     let mut command = plain_command(&options.command)?;
     let signals = Signals::listen()?;
     let child = command.spawn().map_err(not_started(&options.command))?;

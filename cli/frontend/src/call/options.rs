@@ -1,9 +1,8 @@
 //! Parser for the command line of a compiler driver: turns `argv` into an [`Invocation`], without
 //! I/O.
 
-use super::assembler;
-use super::recording;
 use super::table::{self, Form, Meaning, PATH_LIKE};
+use super::{assembler, recording};
 use crate::reason::{LocalReason, PlanResult};
 
 /// Name of a source that comes from standard input.

@@ -6,13 +6,12 @@
 
 use std::fs::File;
 use std::io::Read as _;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use super::CommandError;
-use super::runtime;
+use super::{CommandError, runtime};
 use crate::context::Context;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
+use crate::tool::{is_executable, places_in};
 use crate::view::{ResolvedPath, join};
 
 /// Maximum number of scripts that interpret each other: Linux allows five (`fs/exec.c`).
@@ -81,11 +80,8 @@ pub(crate) fn find(context: &Context<'_>, name: &str) -> Result<String, CommandE
         let text = found.to_str().map(str::to_owned);
         return text.ok_or_else(|| LocalReason::Path(found).into());
     }
-    let directories = context.path.split(':').filter(|directory| directory.starts_with('/'));
-    for directory in directories {
-        if let Err(error @ CommandError::NotExecutable { .. }) =
-            check(name, &Path::new(directory).join(name))
-        {
+    for place in places_in(&context.path, name.as_ref()) {
+        if let Err(error @ CommandError::NotExecutable { .. }) = check(name, &place) {
             return Err(error);
         }
     }
@@ -103,9 +99,7 @@ fn check(name: &str, path: &Path) -> Result<(), CommandError> {
             Err(CommandError::NotFound { name: name.to_owned(), problem })
         }
         Ok(found) if found.is_dir() => not("is a directory"),
-        Ok(found) if !found.is_file() || found.permissions().mode() & 0o111 == 0 => {
-            not("permission denied")
-        }
+        Ok(found) if !is_executable(&found) => not("permission denied"),
         Ok(_) => Ok(()),
     }
 }

@@ -1,6 +1,6 @@
 //! Installations that move with the project: the prefix of a tool, and the home of Cargo.
 //!
-//! They move only with [`Settings::map_paths`](crate::Settings::map_paths), because the paths of their headers and sources
+//! They move only with [`Settings::mapping`](crate::Settings::mapping), because the paths of their headers and sources
 //! reach the outputs otherwise. They stay if a path enters or leaves one of them, or if an input contains the path of
 //! one, as a tool does that finds its parts by an absolute path. Only the configuration of a compiler is rewritten,
 //! and [what conda has written](crate::toolchain::prefix).

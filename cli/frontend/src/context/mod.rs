@@ -32,10 +32,10 @@ use crate::diagnostics::DiagnosticFormat;
 use crate::disk_cache::DiskCache;
 use crate::lex::tokens::Symbols;
 use crate::overwrite::{self, OutputKind, OverwriteMode};
-use crate::path_binding::{PathBinding, PathMapping, PathUse};
+use crate::path_binding::{PathBinding, PathDependence, PathMapping};
 use crate::plan::{Call, FileSource, Files, PlannedOutput, PlannedThunk, Settings};
 use crate::reason::{LocalReason, PlanResult, check_process_file, is_of_sandbox};
-use crate::tool::is_program;
+use crate::tool::{is_program, path_without, places_in};
 use crate::toolchain::closure::{Closure, Closures, Roots};
 use crate::toolchain::debug_format::DebugFormats;
 use crate::toolchain::dialect::Dialects;
@@ -138,7 +138,7 @@ pub(crate) struct Context<'a> {
     /// Reason why the output depends on the paths by which the call names its files, although it may not contain them.
     pub(crate) use_of_names: Option<PathBinding>,
     /// Dependence of the output on the path of the project.
-    path_dependence: PathUse,
+    path_dependence: PathDependence,
     /// True if a source is beside the root of the project.
     pub(crate) has_source_beside_root: bool,
     /// Directories of the project in which a link finds libraries through the run path of another one. The library in the
@@ -146,7 +146,7 @@ pub(crate) struct Context<'a> {
     pub(crate) run_path_directories: Vec<String>,
     /// Mapping of this step.
     pub(crate) mapping: PathMapping,
-    /// See [`crate::Frontends::with_unified_colours`].
+    /// See [`Settings::unifies_colours`].
     pub(crate) unifies_colours: bool,
     /// True if files of the build may differ from their stored contents by [their root](crate::own_paths).
     has_own_paths: bool,
@@ -185,6 +185,7 @@ impl<'a> Context<'a> {
         let text = text.ok_or_else(|| LocalReason::Path(call.working_directory.clone()))?;
         let (cwd, resolved) = view.directory(View::ROOT, text).ok_or_else(missing)?;
         view.add_traversed(&resolved);
+        let path = call.environment.get("PATH").map_or("/usr/bin:/bin", String::as_str);
         Ok(Self {
             caches,
             call,
@@ -193,7 +194,7 @@ impl<'a> Context<'a> {
             program: call.program.clone(),
             view,
             cwd,
-            path: visible_path(settings, call),
+            path: path_without(path, &settings.hidden_directories),
             asks_in_directory: false,
             roots: BTreeSet::new(),
             loads: BTreeSet::new(),
@@ -214,12 +215,12 @@ impl<'a> Context<'a> {
             separate_texts: Vec::new(),
             sorts: false,
             use_of_names: None,
-            path_dependence: PathUse::No,
+            path_dependence: PathDependence::No,
             has_source_beside_root: false,
             run_path_directories: Vec::new(),
-            mapping: settings.map_paths.into(),
-            unifies_colours: false,
-            has_own_paths: settings.map_paths,
+            mapping: settings.mapping,
+            unifies_colours: settings.unifies_colours,
+            has_own_paths: settings.mapping.is_on(),
             rule: &settings.rule,
             ignores_libraries: false,
             only_joins: false,
@@ -239,20 +240,10 @@ impl<'a> Context<'a> {
     }
 
     /// Records that the output depends on the path of the project, or may do so.
-    pub(crate) fn depend_on_path(&mut self, dependence: PathUse) {
-        if !matches!(self.path_dependence, PathUse::Bound(_)) {
+    pub(crate) fn depend_on_path(&mut self, dependence: PathDependence) {
+        if !matches!(self.path_dependence, PathDependence::Bound(_)) {
             self.path_dependence = dependence;
         }
-    }
-
-    /// Sets the method to find headers, the paths that may change, and whether options for colours may.
-    pub(crate) fn with(
-        self,
-        scanning: HeaderDiscovery,
-        mapping: PathMapping,
-        unifies_colours: bool,
-    ) -> Self {
-        Self { scanning, mapping, unifies_colours, has_own_paths: mapping.is_on(), ..self }
     }
 
     /// Returns a prober that asks tools about themselves in the environment of this call.
@@ -453,8 +444,7 @@ impl<'a> Context<'a> {
         if name.contains('/') {
             return Some(self.call.working_directory.join(name)).filter(|path| is_program(path));
         }
-        let candidates = self.path.split(':').filter(|d| d.starts_with('/'));
-        candidates.map(|directory| Path::new(directory).join(name)).find(|path| is_program(path))
+        places_in(&self.path, name.as_ref()).find(|path| is_program(path))
     }
 
     /// Returns the path of the program as the call or its `PATH` spells it, and adds what that path traverses. Some tools
@@ -551,7 +541,7 @@ impl<'a> Context<'a> {
         let path_dependence = self.path_dependence(closure, &draft.arguments, &environment);
         if let Some(unit) = &mut self.key_parts.borrow_mut().unit {
             // Only for a step that is relocated is it known where the path of its directory can show.
-            unit.build.take_if(|_| path_dependence != PathUse::No);
+            unit.build.take_if(|_| path_dependence != PathDependence::No);
         }
         let mut installations = self.movable_installations(closure).unwrap_or_default();
         self.moved_texts.iter().for_each(|(own, moved)| installations.replace(*own, *moved));
@@ -595,8 +585,7 @@ impl<'a> Context<'a> {
             has_manual_links: false,
             diagnostics: draft.diagnostics,
             description: draft.description,
-            path_dependence: (&path_dependence).into(),
-            path_binding: path_dependence.binding(),
+            path_dependence,
             installations,
             omitted_width: None,
             has_source_beside_root: self.has_source_beside_root,
@@ -609,15 +598,15 @@ impl<'a> Context<'a> {
         closure: &Closure,
         arguments: &[String],
         environment: &BTreeMap<String, String>,
-    ) -> PathUse {
+    ) -> PathDependence {
         let Some(relocation) = self.view.relocation() else {
-            return PathUse::Bound(
+            return PathDependence::Bound(
                 self.view.obstacle().cloned().unwrap_or(PathBinding::UnusualRoot),
             );
         };
         let root = relocation.root().as_str();
         if closure.contains_directory(root) || closure.contains(root) {
-            return PathUse::Bound(PathBinding::ToolInProject);
+            return PathDependence::Bound(PathBinding::ToolInProject);
         }
         let names_root =
             arguments.iter().chain(environment.values()).any(|it| relocation.is_in(it));
@@ -625,7 +614,7 @@ impl<'a> Context<'a> {
             .then(|| self.use_of_names.clone().or_else(|| s_records(arguments)))
             .flatten()
         {
-            Some(reason) => PathUse::Bound(reason),
+            Some(reason) => PathDependence::Bound(reason),
             None => self.path_dependence.clone(),
         }
     }
@@ -682,12 +671,4 @@ fn check_library_path(context: &Context<'_>, closure: &Closure) -> PlanResult<()
         }
     }
     Ok(())
-}
-
-fn visible_path(settings: &Settings, call: &Call) -> String {
-    let path = call.environment.get("PATH").map_or("/usr/bin:/bin", String::as_str);
-    let is_hidden = |directory: &&str| {
-        settings.hidden_directories.iter().any(|hidden| hidden == Path::new(directory))
-    };
-    path.split(':').filter(|directory| !is_hidden(directory)).collect::<Vec<_>>().join(":")
 }

@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Context;
 use crate::disk_cache::DiskCache;
-use crate::plan::{PathDependence, PlannedThunk};
+use crate::path_binding::PathDependence;
+use crate::plan::PlannedThunk;
 use crate::view::is_below;
 
 /// Tag of the precompiled header among the outputs of its step.

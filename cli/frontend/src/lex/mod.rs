@@ -388,23 +388,28 @@ impl<'a> Lexer<'a> {
         self.at = body + length + close.len();
     }
 
-    fn string(&mut self) {
-        let start = self.at + 1;
-        self.at = start;
+    /// Moves to the quote that ends a literal. Returns false if the line or the file ends first.
+    fn seek_quote(&mut self, quote: u8) -> bool {
         while let Some(&byte) = self.bytes.get(self.at) {
             match byte {
-                b'"' => {
-                    self.string_content(start, self.at);
-                    self.at += 1;
-                    return;
-                }
+                _ if byte == quote => return true,
                 b'\\' => self.at += self.continuation().max(2),
                 // Assembler strings may contain line ends; C strings may not.
-                b'\n' => return,
+                b'\n' => return false,
                 _ => self.at += 1,
             }
         }
         self.at = self.at.min(self.bytes.len());
+        false
+    }
+
+    fn string(&mut self) {
+        let start = self.at + 1;
+        self.at = start;
+        if self.seek_quote(b'"') {
+            self.string_content(start, self.at);
+            self.at += 1;
+        }
     }
 
     fn character(&mut self) {
@@ -414,18 +419,9 @@ impl<'a> Lexer<'a> {
             return;
         }
         self.at += 1;
-        while let Some(&byte) = self.bytes.get(self.at) {
-            match byte {
-                b'\'' => {
-                    self.at += 1;
-                    return;
-                }
-                b'\\' => self.at += self.continuation().max(2),
-                b'\n' => return,
-                _ => self.at += 1,
-            }
+        if self.seek_quote(b'\'') {
+            self.at += 1;
         }
-        self.at = self.at.min(self.bytes.len());
     }
 
     /// Reads the content of a string, which may be the operand of `_Pragma` or `asm`.

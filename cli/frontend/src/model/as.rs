@@ -6,7 +6,7 @@ use crate::call::location::compresses;
 use crate::context::Context;
 use crate::lex::SourceSyntax;
 use crate::overwrite::{OutputKind, OverwriteMode};
-use crate::path_binding::{PathBinding, PathUse};
+use crate::path_binding::{PathBinding, PathDependence};
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 use crate::scan::{self, SearchPath, Unit};
@@ -62,7 +62,7 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     let debugs = |word: &str| ["-g", "--g", "--debug"].iter().any(|it| word.starts_with(it));
     if words.iter().any(|word| debugs(word) || compresses(word)) {
         // Debug information contains the working directory.
-        context.depend_on_path(PathUse::Bound(PathBinding::OpaqueFormat));
+        context.depend_on_path(PathDependence::Bound(PathBinding::OpaqueFormat));
     }
     let mut search = SearchPath::default();
     for directory in &arguments.directories {

@@ -41,6 +41,7 @@ use crate::path_binding::{PathBinding, PathMapping};
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 use crate::scan::search::{self, SearchLanguage};
+use crate::tool::{is_program, places_in};
 use crate::toolchain::closure;
 use crate::toolchain::native::{self, SpelledOut};
 use crate::toolchain::probe::ToolBinary;
@@ -308,10 +309,8 @@ pub(super) fn skip_launchers(context: &mut Context<'_>) -> PlanResult<()> {
     if !is_launcher(&context.program) {
         return Ok(());
     }
-    let directories = context.path.split(':').filter(|d| d.starts_with('/'));
-    let candidates = directories.map(|directory| Path::new(directory).join(&name));
     let behind =
-        candidates.filter(|path| crate::tool::is_program(path)).find(|path| !is_launcher(path));
+        places_in(&context.path, name.as_ref()).find(|it| is_program(it) && !is_launcher(it));
     context.program = behind.ok_or_else(|| {
         LocalReason::Toolchain(format!("PATH has no compiler behind {}", context.program.display()))
     })?;

@@ -17,7 +17,7 @@ const MESSAGES: &[&str] = &["LC_ALL", "LC_MESSAGES", "LANG"];
 /// Variables that select the order of texts. The first one that is set counts.
 const COLLATE: &[&str] = &["LC_ALL", "LC_COLLATE", "LANG"];
 
-const LOCALES: &str = "/usr/lib/locale";
+pub(crate) const LOCALES: &str = "/usr/lib/locale";
 const CATALOGUES: &str = "/usr/share/locale";
 
 /// Beginnings of the names of message catalogues for compilers and binutils.
@@ -61,7 +61,7 @@ fn translations(context: &mut Context<'_>) -> Vec<(String, String)> {
         return Vec::new();
     }
     for path in &catalogues {
-        add_inputs(context, path);
+        let _ = context.input(path);
     }
     let language = language.map(|language| ("LANGUAGE".to_owned(), language));
     [("LC_MESSAGES".to_owned(), locale)].into_iter().chain(language).collect()
@@ -125,7 +125,7 @@ fn names(locale: &str) -> Vec<String> {
     names
 }
 
-fn is_built_in(locale: &str) -> bool {
+pub(crate) fn is_built_in(locale: &str) -> bool {
     matches!(locale, "C" | "POSIX")
 }
 
@@ -136,9 +136,9 @@ fn add_locale(context: &mut Context<'_>, locale: &str, category: &str) -> bool {
     let names = names(locale);
     let mut found = false;
     for name in &names {
-        found |= add_inputs(context, &format!("{LOCALES}/{name}/{category}{inner}"));
+        found |= context.input(&format!("{LOCALES}/{name}/{category}{inner}")).is_ok();
     }
-    found || !names.is_empty() && add_inputs(context, &format!("{LOCALES}/locale-archive"))
+    found || !names.is_empty() && context.input(&format!("{LOCALES}/locale-archive")).is_ok()
 }
 
 /// Returns the message catalogues for a locale and for the value of `LANGUAGE`.
@@ -169,10 +169,6 @@ fn variants(locale: &str) -> Vec<String> {
     names.dedup();
     names.retain(|name| !name.is_empty() && !name.contains('/'));
     names
-}
-
-fn add_inputs(context: &mut Context<'_>, path: &str) -> bool {
-    context.input(path).is_ok()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ mod environment;
 mod family;
 pub(crate) mod gcc;
 mod ld;
-mod locale;
+pub(crate) mod locale;
 mod nasm;
 mod nm;
 mod objcopy;

@@ -7,7 +7,7 @@ use super::{check_probe, check_temporary, finish_utility};
 use crate::context::Context;
 use crate::lex::nasm::NasmDirectives;
 use crate::overwrite::{OutputKind, OverwriteMode};
-use crate::path_binding::{PathBinding, PathMapping, PathUse};
+use crate::path_binding::{PathBinding, PathDependence, PathMapping};
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult, check_process_file};
 use crate::tool::Tool;
@@ -185,8 +185,8 @@ pub(super) fn plan(
     if words.iter().any(|word| word.starts_with("-g")) {
         let is_elf = words.iter().any(|word| word.trim_start_matches("-f").starts_with("elf"));
         context.depend_on_path(match context.mapping == PathMapping::All && is_elf {
-            true => PathUse::DebugInformation,
-            false => PathUse::Bound(PathBinding::OpaqueFormat),
+            true => PathDependence::DebugInformation,
+            false => PathDependence::Bound(PathBinding::OpaqueFormat),
         });
     }
     let mut search = vec![context.cwd];
@@ -256,7 +256,7 @@ impl Scan<'_, '_> {
             return Err(LocalReason::Clock { macro_name: "the time", file: file.to_owned() }.into());
         }
         if found.names_file {
-            self.context.depend_on_path(PathUse::Bound(PathBinding::FileMacro));
+            self.context.depend_on_path(PathDependence::Bound(PathBinding::FileMacro));
         }
         Ok(())
     }

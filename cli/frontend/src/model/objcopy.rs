@@ -4,7 +4,7 @@
 use super::family::Family;
 use super::finish_utility;
 use crate::context::Context;
-use crate::path_binding::{PathBinding, PathUse};
+use crate::path_binding::{PathBinding, PathDependence};
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 
@@ -159,7 +159,7 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     }
     let is_absolute = arguments.source.starts_with('/');
     if arguments.names_source && is_absolute {
-        context.depend_on_path(PathUse::Bound(PathBinding::BinaryInput));
+        context.depend_on_path(PathDependence::Bound(PathBinding::BinaryInput));
     }
     let target = arguments.output.as_ref().unwrap_or(&arguments.source);
     Family::of(&context)?.copy(&mut context, &arguments.source, target, arguments.deterministic)?;

@@ -315,7 +315,7 @@ fn only_an_expansion_binds_a_compile_to_its_path() {
     }
     world.write("size.c", "int n = sizeof PLACE;\n");
     let defined = world.thunk("gcc -DPLACE=__FILE__ -c $PWD/size.c", true);
-    assert_eq!(defined.path_dependence, PathDependence::Yes("__FILE__".to_owned()));
+    assert_eq!(defined.path_dependence.binding().unwrap().to_string(), "__FILE__");
     assert_eq!(defined.path_remedy(), Some(crate::PathRemedy::MapPaths));
 }
 

@@ -368,7 +368,11 @@ impl<'a> View<'a> {
 
     /// Returns the content of a file without adding it.
     pub(crate) fn source(&self, real: &str) -> PlanResult<FileSource> {
-        source_of(self.files, real)
+        match self.files.source(Path::new(real)) {
+            Ok(Some(file)) => Ok(file),
+            Ok(None) => Err(LocalReason::Missing(real.to_owned()).into()),
+            Err(error) => Err(LocalReason::of_io(real, &error).into()),
+        }
     }
 
     /// Reads a file. Planning stops at a placeholder until it has been forced.
@@ -404,14 +408,6 @@ impl<'a> View<'a> {
     /// Returns true for a placeholder.
     pub(crate) fn is_placeholder(file: &FileSource) -> bool {
         matches!(file.source, Source::Output(_))
-    }
-}
-
-fn source_of(files: &dyn Files, real: &str) -> PlanResult<FileSource> {
-    match files.source(Path::new(real)) {
-        Ok(Some(file)) => Ok(file),
-        Ok(None) => Err(LocalReason::Missing(real.to_owned()).into()),
-        Err(error) => Err(LocalReason::of_io(real, &error).into()),
     }
 }
 

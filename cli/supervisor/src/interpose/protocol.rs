@@ -12,7 +12,7 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 
 use mesh_watch::process::programs::changes_user;
-use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use rustix::net::{RecvAncillaryBuffer, RecvFlags, recvmsg};
 
 use mesh_interposer::frame::{
     ANSWER_HEAD, DONE, MAGIC, REQUEST_HEAD, SCRUBBED, TOOL, WATCHED_TOOL,
@@ -96,14 +96,7 @@ pub(crate) fn receive_request(socket: &UnixStream) -> io::Result<Option<(Request
     if read.bytes == 0 {
         return Ok(None);
     }
-    let streams: Vec<OwnedFd> = ancillary
-        .drain()
-        .filter_map(|message| match message {
-            RecvAncillaryMessage::ScmRights(descriptors) => Some(descriptors),
-            _ => None,
-        })
-        .flatten()
-        .collect();
+    let streams = mesh_watch::packet::descriptors_in(&mut ancillary);
     let streams =
         Streams::try_from(streams).map_err(|_| malformed("the standard streams are missing"))?;
     if read.bytes < head.len() {

@@ -395,8 +395,7 @@ impl Answerer<'_> {
             }
         }
         self.pass.context.store.put_bytes(&bytes)?;
-        let path_bound = self.pass.context.path_dependence(&planned);
-        let path_bound = path_bound.or_else(|| project::other_obstacle(&planned));
+        let path_bound = project::path_bound(self.pass.context.relocation.is_some(), &planned);
         if let Some(reason) = &path_bound {
             let advice = self.pass.context.path_advice(&planned);
             events.emit(&Event::PathBound { reason: reason.clone(), advice });
@@ -506,9 +505,7 @@ impl Answerer<'_> {
             // The real tool must not run, because it would leave an incomplete file when it is
             // killed.
             Err(error) if error.cause == FailureCause::Stopped => Ok(CallReply::Never),
-            Err(_) if self.pass.transaction.as_ref().is_some_and(|it| it.has_failed()) => {
-                Ok(DOOMED)
-            }
+            Err(_) if self.pass.has_failed() => Ok(DOOMED),
             Err(error) => Ok(self.answer_failed(call, origin, self.pass.failed_reason(&error))),
         }
     }

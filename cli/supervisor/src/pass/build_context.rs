@@ -104,7 +104,8 @@ impl BuildContext {
         let settings = Settings {
             hidden_directories: tools.hidden.clone(),
             relocation: relocation.clone(),
-            map_paths: mapping.is_on(),
+            mapping,
+            unifies_colours: true,
             home: Some(home.to_owned()),
             rule: Arc::clone(&options.rule),
         };
@@ -135,7 +136,7 @@ impl BuildContext {
             store,
             engine,
             workers: Workers::new(options.has_workers),
-            frontends: Frontends::new(settings).with_mapping(mapping).with_unified_colours(),
+            frontends: Frontends::new(settings),
             home: home.to_owned(),
             watched: options.watched.clone(),
             rule: Arc::clone(&options.rule),
@@ -200,7 +201,7 @@ impl BuildContext {
 
     /// Returns the change with which other copies of the project could use the result of a call.
     pub(crate) fn path_advice(&self, planned: &PlannedThunk) -> Option<String> {
-        let binding = planned.path_binding.as_ref();
+        let binding = planned.path_dependence.binding();
         match planned.path_remedy().filter(|_| self.relocation.is_some())? {
             PathRemedy::MapPaths if binding?.needs_relative_names() => {
                 (self.mapping != PathMapping::All).then(|| RELATIVE_NAMES.to_owned())
@@ -210,11 +211,6 @@ impl BuildContext {
             }
             remedy => Some(remedy.to_string()),
         }
-    }
-
-    /// Returns the reason why a call has to run at the path of its project.
-    pub(crate) fn path_dependence(&self, planned: &PlannedThunk) -> Option<String> {
-        project::path_dependence(self.relocation.is_some(), planned)
     }
 
     /// Records that the sandbox of a call failed, so that the call does not run in one again.
@@ -271,11 +267,6 @@ impl BuildContext {
             self.store.copies().set_aside(thunk)?;
         }
         Ok(())
-    }
-
-    /// Returns true if the build uses no earlier result.
-    pub(crate) fn revokes_results(&self) -> bool {
-        self.revoked.is_some()
     }
 
     /// Adds a step that was reused, or that will run.

@@ -33,7 +33,6 @@ pub(crate) mod recipes;
 mod requirements;
 mod results;
 mod saving;
-mod siblings;
 pub(crate) mod stdin;
 pub(crate) mod syscall_handler;
 pub(crate) mod transaction;

@@ -63,7 +63,7 @@ impl Files for TeamFiles<'_> {
 
     fn note(&self, key: ThunkName) -> Option<Vec<u8>> {
         let (pass, known) = (self.pass, || self.pass.files.stored.note(key));
-        (!pass.context.revokes_results()).then_some(())?;
+        (!pass.context.reruns()).then_some(())?;
         known().or_else(|| {
             self.may_ask().then_some(())?;
             let ask = async {

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use mesh_frontend::plain_path;
+use mesh_frontend::{path_without, plain_path};
 use mesh_watch::process::interpreter;
 
 use super::build_context::BuildContext;
@@ -66,10 +66,4 @@ impl ToolCaller {
         let path = self.path.as_ref().filter(|_| context.tools.links.is_some())?;
         Some(path_without(path, &context.tools.hidden))
     }
-}
-
-/// Removes directories from the value of `PATH`.
-pub(super) fn path_without(path: &str, directories: &[PathBuf]) -> String {
-    let is_kept = |place: &&str| directories.iter().all(|it| it != Path::new(place));
-    path.split(':').filter(is_kept).collect::<Vec<_>>().join(":")
 }

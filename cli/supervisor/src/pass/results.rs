@@ -3,8 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use mesh_frontend::manual_links::{self};
-use mesh_frontend::{OverwriteMode, PlannedOutput, own_paths};
+use mesh_frontend::{OverwriteMode, PlannedOutput, manual_links, own_paths};
 use mesh_node::ansi::strip_ansi;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
@@ -14,7 +13,6 @@ use mesh_store::{ObjectReader, Store};
 use mesh_watch::Pid;
 
 use super::saving::this_thread;
-use super::transaction::Transaction;
 use super::{Pass, file_of};
 use crate::interpose::protocol::Done;
 use crate::placeholder::materialise::{self, OutputFile};
@@ -130,7 +128,7 @@ impl Results<'_> {
     /// about to fill it. While changes are saved, a file is also replaced where the difference is
     /// not visible, because saving the old one then needs no copy.
     fn overwrite_mode(&self, output: &PlannedOutput) -> OverwriteMode {
-        let is_saving = self.pass.transaction.as_ref().is_some_and(Transaction::is_saving);
+        let is_saving = self.pass.is_watching_changes();
         match self.is_placeholder(&output.path) || is_saving && !self.keeps_file(output) {
             true => OverwriteMode::Replace,
             false => output.overwrite,

@@ -46,7 +46,6 @@ impl Input {
 
 /// Returns the input if it can be read only once.
 pub(crate) fn read_once() -> Option<Inode> {
-    use std::os::unix::fs::FileTypeExt;
     let found = metadata_of(&io::stdin()).ok()?;
     let kind = found.file_type();
     let is_once = kind.is_fifo() || kind.is_socket() || io::stdin().is_terminal();

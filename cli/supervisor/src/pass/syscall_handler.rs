@@ -29,9 +29,8 @@ use mesh_watch::{
 use super::copies::{self, FileCopy};
 use super::question::{Intention, asks};
 use super::requirements::{Opened, Program, Requirements, Rules};
-use super::saving::{self};
-use super::siblings::Siblings;
-use super::{CurrentPass, ExecutionMode, Pass, privileged};
+use super::waiters::Waiters;
+use super::{CurrentPass, ExecutionMode, Pass, privileged, saving};
 use crate::interpose::binding::Binding;
 use crate::interpose::by_path::ToolFiles;
 use crate::interpose::preload::Starters;
@@ -46,7 +45,7 @@ pub(crate) fn serve(listener: Listener, current: &CurrentPass) {
         Arc::new(HandlerContext {
             listener: Arc::clone(&listener),
             pass,
-            siblings: Siblings::default(),
+            shells: Waiters::default(),
         })
     };
     let mut handler = SyscallHandler {
@@ -80,7 +79,9 @@ struct SyscallHandler {
 struct HandlerContext {
     listener: Arc<Listener>,
     pass: Arc<Pass>,
-    siblings: Siblings,
+    /// Shells with a command that waits for a placeholder. Their other commands wait with it, because
+    /// the shell may have started them to run in parallel.
+    shells: Waiters,
 }
 
 impl SyscallHandler {
@@ -262,7 +263,7 @@ impl SyscallHandler {
             requirements.shell =
                 parent_of(pid).filter(|parent| !self.recipe_runners.contains(parent));
         }
-        requirements.sibling = self.shared.siblings.waiting_parent_of(pid);
+        requirements.sibling = self.shared.shells.waiting_parent_of(pid);
         if !is_interposer && !is_original {
             requirements.tool = match pass.context.tools.generators.get(&Inode::of(&metadata)) {
                 Some(file) => self.tool_files.starts_generator(file, pid).then(|| file.clone()),
@@ -356,14 +357,14 @@ impl HandlerContext {
             }
         }
         if let Some(parent) = requirements.sibling {
-            self.siblings.wait(parent).await;
+            self.shells.wait_for_removal(parent).await;
         }
         if let Some(copy) = requirements.copy
             && self.defer(copy, notification).await
         {
             return;
         }
-        let waiting = requirements.shell.map(|shell| self.siblings.waits(shell));
+        let waiting = requirements.shell.map(|shell| self.shells.add_for_now(shell));
         if !self.rules().materialise(requirements.materialise, pid).await {
             // Otherwise the build is rolled back, which ends this process.
             if !pass.has_failed() {

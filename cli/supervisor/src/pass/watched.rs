@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh_events::{Event, LocalCause};
-use mesh_frontend::{Call, LocalReason, is_linter};
+use mesh_frontend::{Call, LocalReason, is_linter, path_without};
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_recorder::host::{Host, HostedCall, Permit};
 use mesh_recorder::{
@@ -28,10 +28,8 @@ use mesh_watch::streams::{Stream, metadata_of};
 use mesh_watch::{Pid, SystemCall};
 use tokio::task::JoinSet;
 
-use super::answer::Answerer;
-use super::answer::CallerInfo;
+use super::answer::{Answerer, CallerInfo};
 use super::local_calls::cause_of;
-use super::real_tool::path_without;
 use super::{ExecutionMode, Pass};
 use crate::interpose::binding::REAL_VARIABLE;
 use crate::interpose::protocol::{Done, Streams};

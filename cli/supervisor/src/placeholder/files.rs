@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use mesh_frontend::{FileSource, Files, Inode, ReadError, StoreFiles, regular_file};
+use mesh_frontend::{FileSource, Files, Inode, ReadError, StoreFiles, is_executable, regular_file};
 use mesh_protocol::name::{OutputRef, Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::{Source, Thunk};
 use mesh_store::Store;
@@ -46,8 +46,7 @@ impl Files for BuildFiles {
     fn source(&self, path: &Path) -> io::Result<Option<FileSource>> {
         let Some(metadata) = regular_file(path)? else { return Ok(None) };
         if let Some(output) = self.output_at(path, &metadata)? {
-            use std::os::unix::fs::PermissionsExt as _;
-            let executable = metadata.permissions().mode() & 0o111 != 0;
+            let executable = is_executable(&metadata);
             return Ok(Some(FileSource { source: Source::Output(output), executable }));
         }
         self.stored.source_of(path, &metadata).map(Some)

@@ -1,9 +1,8 @@
 //! The journal of an undo log: a file of records that outlives a killed build.
 //!
 //! Each build has one file, and locks it while it runs. It need not survive a power failure, so it
-//! is not synced.
-//! [`clean`] undoes what a dead build had not finished. The [`super::cleanup_process`] runs it at
-//! once, or else the next build does.
+//! is not synced. [`clean`] undoes what a dead build had not finished. The
+//! [`super::cleanup_process`] runs it at once, or else the next build does.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -55,7 +54,7 @@ impl Journal {
     pub(crate) fn create(path: PathBuf) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         let file = options.append(true).create_new(true).mode(0o600).open(&path)?;
-        flock(&file, FlockOperation::LockExclusive)?;
+        file.lock()?;
         Ok(Self { file, path, began: Mutex::default() })
     }
 

@@ -7,6 +7,7 @@ use std::path::Path;
 use super::{PassedVariables, add_file, value};
 use crate::context::Context;
 use crate::context::directory::{self, DirectoryKind};
+use crate::model::locale::{LOCALES, is_built_in};
 use crate::reason::PlanResult;
 use crate::toolchain::closure::loader_directories;
 
@@ -26,7 +27,6 @@ const CATEGORIES: &[&str] = &[
     "LC_IDENTIFICATION",
 ];
 
-const LOCALES: &str = "/usr/lib/locale";
 const ALIASES: &str = "/usr/share/locale/locale.alias";
 const CATALOGUES: &[&str] = &["/usr/share/locale", "/usr/share/locale-langpack"];
 
@@ -51,10 +51,6 @@ pub(super) fn add_inputs(context: &mut Context<'_>, passed: &PassedVariables) ->
         }
     }
     Ok(())
-}
-
-fn is_built_in(locale: &str) -> bool {
-    matches!(locale, "C" | "POSIX")
 }
 
 /// Returns the locale that an alias such as `german` stands for, and whether it was an alias.

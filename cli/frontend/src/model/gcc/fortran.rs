@@ -7,7 +7,7 @@ use crate::call::options::{Invocation, Language, Mode, SourceFile};
 use crate::context::Context;
 use crate::lex::fortran::FortranFiles;
 use crate::overwrite::{OutputKind, OverwriteMode};
-use crate::path_binding::{PathBinding, PathUse};
+use crate::path_binding::{PathBinding, PathDependence};
 use crate::reason::{LocalReason, PlanResult};
 use crate::scan::Query;
 use crate::toolchain::probe::{self, ToolBinary};
@@ -39,7 +39,7 @@ pub(super) fn add_sources(
     }
     if context.view.relocation().is_some_and(|it| sources.iter().any(|s| it.is_in(&s.path))) {
         // Messages about errors at run time contain it.
-        context.depend_on_path(PathUse::Bound(PathBinding::FortranSource));
+        context.depend_on_path(PathDependence::Bound(PathBinding::FortranSource));
     }
     let mut search = search_path(context, compiler, call)?;
     let (mut files, columns) = (FortranFiles::default(), columns(words));

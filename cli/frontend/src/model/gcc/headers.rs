@@ -11,7 +11,7 @@ use crate::call::preprocessing::preprocessing;
 use crate::context::{Context, HeaderDiscovery};
 use crate::lex::{SourceSyntax, macros};
 use crate::model::option_test;
-use crate::path_binding::{PathBinding, PathUse};
+use crate::path_binding::{PathBinding, PathDependence};
 use crate::reason::{LocalReason, PlanResult};
 use crate::scan::search::{self, Defaults, SearchLanguage};
 use crate::scan::{self, Precompiled, Query, SearchPath, Unit};
@@ -93,7 +93,7 @@ pub(super) fn add(
             let (header, _) = context.input(header)?;
             // The compiler lists the files in it, so it cannot stay a placeholder.
             context.view.read_parts(&header.real)?;
-            context.depend_on_path(PathUse::Bound(PathBinding::PrecompiledHeader));
+            context.depend_on_path(PathDependence::Bound(PathBinding::PrecompiledHeader));
         }
         let is_file = ![option_test::NOTHING, STANDARD_INPUT].contains(&source.path.as_str());
         let mut unit = Unit::new(search, Vec::from_iter(is_file.then_some(&*source.path)), syntax);

@@ -8,8 +8,7 @@ use super::{
 use crate::call::options::{self, Invocation};
 use crate::context::Context;
 use crate::link::ldargs;
-use crate::model::ld;
-use crate::model::response;
+use crate::model::{ld, response};
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::reason::{LocalReason, PlanResult};
 use crate::tool::Tool;

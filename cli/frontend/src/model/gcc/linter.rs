@@ -12,7 +12,7 @@ use super::named_files::{add_read_files, use_header_beside};
 use crate::call::options::{self, Invocation, Language, Modules};
 use crate::context::{Context, Draft};
 use crate::model::environment::{ToolClass, environment, logical_directory};
-use crate::path_binding::{PathBinding, PathUse};
+use crate::path_binding::{PathBinding, PathDependence};
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 use crate::scan::search::{self, SearchLanguage};
@@ -141,7 +141,7 @@ pub(in crate::model) fn plan_lint(
         || has_check(CHECK_OF_PATH)
         || filters_by_path(&context, &call, &settings, &lint)
     {
-        context.depend_on_path(PathUse::Bound(PathBinding::Linter));
+        context.depend_on_path(PathDependence::Bound(PathBinding::Linter));
     }
     super::drop_build_time(&mut environment);
     context.finish(Draft {

@@ -7,7 +7,7 @@ use super::CompilerKind;
 use crate::call::options::{Invocation, SYSROOT};
 use crate::call::outputs;
 use crate::context::Context;
-use crate::path_binding::{PathBinding, PathUse};
+use crate::path_binding::{PathBinding, PathDependence};
 use crate::reason::{LocalReason, PlanResult};
 
 /// Selects the precompiled header that clang uses instead of an `-include` beside it.
@@ -64,7 +64,7 @@ pub(super) fn check_directories(
     };
     let system = call.system.iter().chain(&call.after).chain(defaults);
     if root != "/" && system.filter(|path| !path.starts_with('/')).any(is_shortened) {
-        context.depend_on_path(PathUse::Bound(PathBinding::SystemHeaders));
+        context.depend_on_path(PathDependence::Bound(PathBinding::SystemHeaders));
     }
     Ok(())
 }

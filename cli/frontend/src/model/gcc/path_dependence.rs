@@ -5,7 +5,7 @@ use crate::call::location::{self, FileNameUses, Found, prefix_maps};
 use crate::call::options::{Invocation, Language, Mode};
 use crate::context::Context;
 use crate::own_paths::{self, neutral_root};
-use crate::path_binding::{PathBinding, PathMapping, PathRemedy, PathUse};
+use crate::path_binding::{PathBinding, PathDependence, PathMapping, PathRemedy};
 use crate::scan::BuiltIns;
 use crate::toolchain::debug_format::{self, DebugFormat};
 use crate::toolchain::probe::ToolBinary;
@@ -77,9 +77,9 @@ impl Compile<'_> {
             );
         }
         match binding {
-            Some(reason) => context.depend_on_path(PathUse::Bound(reason)),
+            Some(reason) => context.depend_on_path(PathDependence::Bound(reason)),
             None if call.link_time && call.mode == Mode::Object => {
-                context.depend_on_path(PathUse::DebugInformation)
+                context.depend_on_path(PathDependence::DebugInformation)
             }
             None => {}
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use crate::context::Context;
-use crate::path_binding::{PathBinding, PathUse};
+use crate::path_binding::{PathBinding, PathDependence};
 use crate::reason::{LocalReason, PlanResult};
 
 const PROGRAM: &str = "clippy-driver";
@@ -96,8 +96,9 @@ impl Clippy {
             }
             if !context.view.root().is_some_and(|root| directory.starts_with(root)) {
                 // The search would not find it from another place of the project.
-                context
-                    .depend_on_path(PathUse::Bound(PathBinding::Variable((*variable).to_owned())));
+                context.depend_on_path(PathDependence::Bound(PathBinding::Variable(
+                    (*variable).to_owned(),
+                )));
             }
             return Ok(found);
         }

@@ -13,7 +13,7 @@ use super::expansion::Reads;
 use crate::call::rustc::{Arguments, Product};
 use crate::context::Context;
 use crate::own_paths::{self, neutral_root};
-use crate::path_binding::{PathBinding, PathMapping, PathUse};
+use crate::path_binding::{PathBinding, PathDependence, PathMapping};
 use crate::toolchain::probe::ToolBinary;
 
 /// A call whose inputs are all in its context.
@@ -43,7 +43,7 @@ impl Crate<'_> {
             self.plain_binding(context, relocation).map_or(Ok(Vec::new()), Err)
         };
         maps.unwrap_or_else(|reason| {
-            context.depend_on_path(PathUse::Bound(reason));
+            context.depend_on_path(PathDependence::Bound(reason));
             Vec::new()
         })
     }
