@@ -27,6 +27,9 @@
 //! | [`provenance`] | version, and hashes of the files on which results depend |
 //! | [`kernel`], [`limits`] | virtual time, event queue, random streams; all bounds |
 //!
+//! A module uses only those before it in this order: `kernel`, `config`, `platform`, `network`, `workload`,
+//! `simulation`, `oracle`, `policy`, `mesh`, `experiment`, `report`.
+//!
 //! [`oracle`] describes the life of a task, and [`policy`] how to add a policy.
 //! [`experiment::Scenario`] runs a scenario:
 //!

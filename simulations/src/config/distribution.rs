@@ -36,13 +36,7 @@ impl Section<'_> {
         if !self.is_table(key) {
             return Ok(self.number(key, unit, ANY)?.map(Distribution::Constant));
         }
-        let Some(section) = self.section(key)? else { return Ok(None) };
-        let kind = section.choice("distribution", &KINDS)?;
-        let names = KINDS.map(|(name, _)| name).join(", ");
-        let kind = section.need("distribution", kind, &names)?;
-        let distribution = section.parameters(kind, unit)?;
-        section.finish()?;
-        Ok(Some(distribution))
+        self.table(key, |table| table.parameters(table.need_choice("distribution", &KINDS)?, unit))
     }
 
     fn parameters(&self, kind: Kind, unit: Unit) -> Result<Distribution, ConfigError> {

@@ -10,6 +10,8 @@ use super::error::{ConfigError, Origin};
 use crate::input::{Format, read_text};
 use crate::limits::SCENARIO_BYTES_MAX;
 
+pub(super) type Table = BTreeMap<String, ConfigValue>;
+
 #[derive(Clone, Debug)]
 pub(super) struct ConfigValue {
     pub(super) origin: Origin,
@@ -23,7 +25,7 @@ pub(super) enum Value {
     Float(f64),
     Bool(bool),
     Array(Vec<ConfigValue>),
-    Table(BTreeMap<String, ConfigValue>),
+    Table(Table),
 }
 
 impl Value {
@@ -44,7 +46,7 @@ impl Value {
 pub struct Document {
     file: String,
     directory: PathBuf,
-    pub(super) root: BTreeMap<String, ConfigValue>,
+    pub(super) root: Table,
     fingerprint: u64,
     /// Shared between the many copies that a sweep makes.
     text: Arc<str>,
@@ -64,30 +66,27 @@ impl Document {
 
     /// Parses `text`. Errors call the document `file`.
     pub fn parse(text: &str, file: &str, directory: &Path) -> Result<Self, ConfigError> {
-        let lines = Lines::new(text);
-        let table = DeTable::parse(text).map_err(|error| ConfigError {
-            file: file.to_owned(),
-            origin: error.span().map(|span| Origin::Line(lines.of(span.start))),
-            key: String::new(),
-            problem: match Format::of(text) {
+        // A long document is not counted through for each of its values.
+        let line_ends = Vec::from_iter(text.match_indices('\n').map(|(at, _)| at));
+        let line = |at: usize| Origin::Line(line_ends.partition_point(|end| *end < at) + 1);
+        let table = DeTable::parse(text).map_err(|error| {
+            let problem = match Format::of(text) {
                 Format::Unknown => error.message().to_owned(),
                 // A comment in the style of these formats is more likely a slip in a scenario.
                 Format::Dot | Format::Swf if text.contains("[workload]") => {
                     error.message().to_owned()
                 }
                 other => other.misplaced(),
-            },
-            allowed: String::new(),
+            };
+            let mut wrong = ConfigError::file(file, problem);
+            wrong.origin = error.span().map(|span| line(span.start));
+            wrong
         })?;
-        let line = |at: usize| Origin::Line(lines.of(at));
-        let root = convert_table(table.get_ref(), &line)
-            .map_err(|mistake| mistake.located(file, String::new()))?;
-        let fingerprint = hash(0xcbf2_9ce4_8422_2325, text);
         Ok(Self {
             file: file.to_owned(),
             directory: directory.to_owned(),
-            root,
-            fingerprint,
+            root: Converter { file, origin_of: &line }.table(table.get_ref())?,
+            fingerprint: hash(0xcbf2_9ce4_8422_2325, text),
             text: text.into(),
             settings: Vec::new(),
         })
@@ -96,19 +95,37 @@ impl Document {
     /// Applies the override `key=value`. The key is a path of keys and, in arrays, of positions
     /// from 0. The value is TOML, or plain text if it is not valid TOML.
     pub fn set(&mut self, assignment: &str) -> Result<(), ConfigError> {
-        let Some((key, value)) = assignment.split_once('=') else {
-            return Err(self.bad_override(assignment, "missing \"=\"", "key=value"));
+        let wrong = |key, problem: &str, allowed: &str| {
+            ConfigError::file("", problem).at(Origin::Override, key, allowed)
         };
-        let (key, value) = (key.trim(), value.trim());
-        let entry = parse_override(value);
-        self.fingerprint = hash(self.fingerprint, assignment);
-        match set_at(&mut self.root, key, entry) {
-            Ok(()) => {
-                self.settings.push(assignment.to_owned());
-                Ok(())
-            }
-            Err((problem, allowed)) => Err(self.bad_override(key, &problem, &allowed)),
+        let Some((key, value)) = assignment.split_once('=') else {
+            return Err(wrong(assignment, "missing \"=\"", "key=value"));
+        };
+        let key = key.trim();
+        if key.split('.').any(str::is_empty) {
+            return Err(wrong(key, "an empty step", "keys separated by dots"));
         }
+        let mut steps = key.split('.');
+        let mut at = entry(&mut self.root, steps.next().unwrap_or(key));
+        for step in steps {
+            if !matches!(at.value, Value::Table(_) | Value::Array(_)) {
+                // A plain value becomes a table: `speed` may become `speed.distribution`.
+                *at = empty_table();
+            }
+            at = match &mut at.value {
+                Value::Array(items) => {
+                    let allowed = format!("0 to {}", items.len().saturating_sub(1));
+                    let item = step.parse::<usize>().ok().and_then(|index| items.get_mut(index));
+                    item.ok_or_else(|| wrong(key, &format!("no item {step}"), &allowed))?
+                }
+                Value::Table(table) => entry(table, step),
+                _ => unreachable!("a plain value has become a table"),
+            };
+        }
+        *at = parse_override(value.trim());
+        self.fingerprint = hash(self.fingerprint, assignment);
+        self.settings.push(assignment.to_owned());
+        Ok(())
     }
 
     /// Returns the text as it was written, without overrides.
@@ -135,16 +152,6 @@ impl Document {
     pub fn resolve(&self, path: &str) -> PathBuf {
         self.directory.join(path)
     }
-
-    fn bad_override(&self, key: &str, problem: &str, allowed: &str) -> ConfigError {
-        ConfigError {
-            file: self.file.clone(),
-            origin: Some(Origin::Override),
-            key: key.to_owned(),
-            problem: problem.to_owned(),
-            allowed: allowed.to_owned(),
-        }
-    }
 }
 
 /// FNV-1a. Detects changes, not attacks.
@@ -152,143 +159,64 @@ fn hash(start: u64, text: &str) -> u64 {
     text.bytes().fold(start, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
 }
 
-fn parse_override(value: &str) -> ConfigValue {
-    let origin = |_| Origin::Override;
-    DeValue::parse(value)
-        .ok()
-        .and_then(|parsed| convert(parsed.get_ref(), Origin::Override, &origin).ok())
-        .unwrap_or_else(|| ConfigValue {
-            origin: Origin::Override,
-            value: Value::Text(value.trim_matches('"').to_owned()),
-        })
+fn parse_override(text: &str) -> ConfigValue {
+    let (origin, converter) =
+        (Origin::Override, Converter { file: "", origin_of: &|_| Origin::Override });
+    let parsed = DeValue::parse(text).ok().and_then(|it| converter.value(it.get_ref(), 0).ok());
+    parsed.unwrap_or_else(|| ConfigValue {
+        origin,
+        value: Value::Text(text.trim_matches('"').into()),
+    })
 }
 
-/// Writes `entry` at `path` and creates missing tables.
-fn set_at(
-    root: &mut BTreeMap<String, ConfigValue>,
-    path: &str,
-    entry: ConfigValue,
-) -> Result<(), (String, String)> {
-    let steps: Vec<&str> = path.split('.').collect();
-    match steps.as_slice() {
-        steps if steps.iter().any(|step| step.is_empty()) => {
-            Err(("an empty step".to_owned(), "keys separated by dots".to_owned()))
-        }
-        [first, rest @ ..] => {
-            set_below(root.entry((*first).to_owned()).or_insert_with(empty), rest, entry)
-        }
-        [] => Ok(()),
-    }
+/// Returns the value of a key, which is a new table if the key is missing.
+fn entry<'a>(table: &'a mut Table, key: &str) -> &'a mut ConfigValue {
+    table.entry(key.to_owned()).or_insert_with(empty_table)
 }
 
-fn set_below(
-    at: &mut ConfigValue,
-    steps: &[&str],
-    entry: ConfigValue,
-) -> Result<(), (String, String)> {
-    let [step, rest @ ..] = steps else {
-        *at = entry;
-        return Ok(());
-    };
-    if !matches!(at.value, Value::Table(_) | Value::Array(_)) {
-        // A plain value becomes a table: `speed` may become `speed.distribution`.
-        *at = empty();
-    }
-    match &mut at.value {
-        Value::Array(items) => {
-            let allowed = format!("0 to {}", items.len().saturating_sub(1));
-            let element = step.parse::<usize>().ok().and_then(|index| items.get_mut(index));
-            set_below(element.ok_or_else(|| (format!("no item {step}"), allowed))?, rest, entry)
-        }
-        Value::Table(table) => {
-            set_below(table.entry((*step).to_owned()).or_insert_with(empty), rest, entry)
-        }
-        _ => Ok(()),
-    }
+fn empty_table() -> ConfigValue {
+    ConfigValue { origin: Origin::Override, value: Value::Table(Table::new()) }
 }
 
-fn empty() -> ConfigValue {
-    ConfigValue { origin: Origin::Override, value: Value::Table(BTreeMap::new()) }
+/// Converts the values of the TOML parser, which borrow from the text.
+struct Converter<'a> {
+    file: &'a str,
+    /// Returns the place of a byte of the text.
+    origin_of: &'a dyn Fn(usize) -> Origin,
 }
 
-/// TOML value that this format does not use.
-struct InvalidValue {
-    origin: Origin,
-    path: Vec<String>,
-    problem: &'static str,
-}
-
-impl InvalidValue {
-    fn below(mut self, step: impl ToString) -> Self {
-        self.path.insert(0, step.to_string());
-        self
-    }
-
-    fn located(self, file: &str, allowed: String) -> ConfigError {
-        ConfigError {
-            file: file.to_owned(),
-            origin: Some(self.origin),
-            key: self.path.join("."),
-            problem: self.problem.to_owned(),
-            allowed,
-        }
-    }
-}
-
-fn convert_table(
-    table: &DeTable<'_>,
-    line: &dyn Fn(usize) -> Origin,
-) -> Result<BTreeMap<String, ConfigValue>, InvalidValue> {
-    table
-        .iter()
-        .map(|(key, value)| {
+impl Converter<'_> {
+    fn table(&self, table: &DeTable<'_>) -> Result<Table, ConfigError> {
+        let entries = table.iter().map(|(key, value)| {
             // Errors point to the line of the key, where a table header stands.
-            let origin = line(key.span().start);
-            let entry =
-                convert(value.get_ref(), origin, line).map_err(|m| m.below(key.get_ref()))?;
-            Ok((key.get_ref().to_string(), entry))
-        })
-        .collect()
-}
-
-fn convert(
-    value: &DeValue<'_>,
-    origin: Origin,
-    line: &dyn Fn(usize) -> Origin,
-) -> Result<ConfigValue, InvalidValue> {
-    let wrong = |problem| InvalidValue { origin, path: Vec::new(), problem };
-    let value = match value {
-        DeValue::String(text) => Value::Text(text.to_string()),
-        DeValue::Boolean(yes) => Value::Bool(*yes),
-        DeValue::Integer(number) => {
-            let parsed = i64::from_str_radix(number.as_str(), number.radix());
-            Value::Integer(parsed.map_err(|_| wrong("does not fit into 64 bits"))?)
-        }
-        DeValue::Float(number) => {
-            Value::Float(number.as_str().parse().map_err(|_| wrong("not a number"))?)
-        }
-        DeValue::Datetime(_) => return Err(wrong("a date; no key accepts dates")),
-        DeValue::Table(table) => Value::Table(convert_table(table, line)?),
-        DeValue::Array(items) => {
-            let items = items.iter().enumerate().map(|(n, entry)| {
-                convert(entry.get_ref(), line(entry.span().start), line).map_err(|m| m.below(n))
-            });
-            Value::Array(items.collect::<Result<_, _>>()?)
-        }
-    };
-    Ok(ConfigValue { origin, value })
-}
-
-/// Positions of the line ends, so that a long document is not counted through for each of its
-/// values.
-struct Lines(Vec<usize>);
-
-impl Lines {
-    fn new(text: &str) -> Self {
-        Self(text.match_indices('\n').map(|(at, _)| at).collect())
+            let (name, at) = (key.get_ref(), key.span().start);
+            Ok((name.to_string(), self.value(value.get_ref(), at).map_err(|it| it.below(name))?))
+        });
+        entries.collect()
     }
 
-    fn of(&self, byte: usize) -> usize {
-        self.0.partition_point(|end| *end < byte) + 1
+    fn value(&self, value: &DeValue<'_>, at: usize) -> Result<ConfigValue, ConfigError> {
+        let origin = (self.origin_of)(at);
+        let wrong = |problem| ConfigError::file(self.file, problem).at(origin, "", "");
+        let value = match value {
+            DeValue::String(text) => Value::Text(text.to_string()),
+            DeValue::Boolean(yes) => Value::Bool(*yes),
+            DeValue::Integer(number) => {
+                let parsed = i64::from_str_radix(number.as_str(), number.radix());
+                Value::Integer(parsed.map_err(|_| wrong("does not fit into 64 bits"))?)
+            }
+            DeValue::Float(number) => {
+                Value::Float(number.as_str().parse().map_err(|_| wrong("not a number"))?)
+            }
+            DeValue::Datetime(_) => return Err(wrong("a date; no key accepts dates")),
+            DeValue::Table(table) => Value::Table(self.table(table)?),
+            DeValue::Array(items) => {
+                let items = items.iter().enumerate().map(|(n, item)| {
+                    self.value(item.get_ref(), item.span().start).map_err(|it| it.below(n))
+                });
+                Value::Array(items.collect::<Result<_, _>>()?)
+            }
+        };
+        Ok(ConfigValue { origin, value })
     }
 }

@@ -14,13 +14,13 @@ pub(super) enum Origin {
 /// Error in a scenario file or in an override.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ConfigError {
-    pub(super) file: String,
+    file: String,
     pub(super) origin: Option<Origin>,
     /// Path of the key, such as `platform.hosts.0.cores`; empty for syntax errors.
-    pub(super) key: String,
-    pub(super) problem: String,
+    key: String,
+    problem: String,
     /// Allowed values; empty if the problem implies them.
-    pub(super) allowed: String,
+    allowed: String,
 }
 
 impl fmt::Display for ConfigError {
@@ -46,12 +46,18 @@ impl std::error::Error for ConfigError {}
 impl ConfigError {
     /// Creates an error about a whole file: the scenario, or a file that it names.
     pub fn file(file: impl fmt::Display, problem: impl fmt::Display) -> Self {
-        Self {
-            file: file.to_string(),
-            origin: None,
-            key: String::new(),
-            problem: problem.to_string(),
-            allowed: String::new(),
-        }
+        let (key, allowed) = Default::default();
+        Self { file: file.to_string(), origin: None, key, problem: problem.to_string(), allowed }
+    }
+
+    /// Adds the place of the error, and the allowed values.
+    pub(super) fn at(self, origin: Origin, key: &str, allowed: impl fmt::Display) -> Self {
+        Self { origin: Some(origin), key: key.to_owned(), allowed: allowed.to_string(), ..self }
+    }
+
+    /// Puts a key, or a position in an array, before the path of the key.
+    pub(super) fn below(self, step: impl fmt::Display) -> Self {
+        let dot = if self.key.is_empty() { "" } else { "." };
+        Self { key: format!("{step}{dot}{}", self.key), ..self }
     }
 }

@@ -1,15 +1,14 @@
 //! One table of a document, read key by key.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::rc::Rc;
 
 use mesh_protocol::typed::units::{self, UnitError};
 
-use super::document::{ConfigValue, Document, Value};
+use super::document::{ConfigValue, Document, Table, Value};
 use super::error::{ConfigError, Origin};
 use crate::input::{Notes, printable};
 
@@ -51,58 +50,43 @@ impl Unit {
 pub struct Section<'a> {
     document: &'a Document,
     path: String,
-    table: &'a BTreeMap<String, ConfigValue>,
+    table: &'a Table,
     origin: Origin,
     read_keys: RefCell<Vec<&'static str>>,
     /// Shared with the tables around and inside this one.
-    warnings: Arc<Mutex<Vec<String>>>,
+    warnings: Rc<RefCell<Vec<String>>>,
 }
 
 impl Document {
     /// Returns the top-level table.
     pub fn root(&self) -> Section<'_> {
-        Section::new(self, String::new(), &self.root, Origin::Line(1))
+        let (path, read_keys, warnings) = Default::default();
+        Section {
+            document: self,
+            path,
+            table: &self.root,
+            origin: Origin::Line(1),
+            read_keys,
+            warnings,
+        }
     }
 }
 
 impl<'a> Section<'a> {
-    fn new(
-        document: &'a Document,
-        path: String,
-        table: &'a BTreeMap<String, ConfigValue>,
-        origin: Origin,
-    ) -> Self {
-        Self {
-            document,
-            path,
-            table,
-            origin,
-            read_keys: RefCell::default(),
-            warnings: Arc::default(),
-        }
-    }
-
-    fn child(
-        &self,
-        path: String,
-        table: &'a BTreeMap<String, ConfigValue>,
-        origin: Origin,
-    ) -> Self {
-        Self {
-            warnings: Arc::clone(&self.warnings),
-            ..Self::new(self.document, path, table, origin)
-        }
+    fn child(&self, path: String, table: &'a Table, origin: Origin) -> Self {
+        let warnings = Rc::clone(&self.warnings);
+        Self { path, table, origin, read_keys: RefCell::default(), warnings, ..*self }
     }
 
     /// Records that the simulation does not use the value of `key` as it is written.
     pub fn warn(&self, key: &str, problem: impl Display) {
         let warning = printable(&format!("{}: {problem}", self.path_of(key)));
-        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).push(warning);
+        self.warnings.borrow_mut().push(warning);
     }
 
     /// Returns the warnings so far about all tables that share a root with this one.
     pub fn warnings(&self) -> Vec<String> {
-        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.warnings.borrow().clone()
     }
 
     /// Reads the file that a key names. Errors and warnings of `read` get the key and the path.
@@ -157,8 +141,9 @@ impl<'a> Section<'a> {
         let number = match &entry.value {
             Value::Integer(number) => *number as f64,
             Value::Float(number) => *number,
-            Value::Text(text) => unit.parse(text).map_err(|error| {
-                self.wrong_quantity(key, &format!("{text:?}"), error, unit.describe())
+            Value::Text(text) => unit.parse(text).map_err(|error| match error {
+                UnitError::Form(_) => self.wrong(key, format_args!("{text:?}"), unit.describe()),
+                UnitError::Meaning(cause) => self.wrong(key, format_args!("{text:?}: {cause}"), ""),
             })?,
             other => return Err(self.wrong(key, other.kind(), unit.describe())),
         };
@@ -187,19 +172,6 @@ impl<'a> Section<'a> {
         }
     }
 
-    fn wrong_quantity(
-        &self,
-        key: &'static str,
-        shown: &str,
-        error: UnitError,
-        allowed: &str,
-    ) -> ConfigError {
-        match error {
-            UnitError::Form(_) => self.wrong(key, shown, allowed),
-            UnitError::Meaning(cause) => self.wrong(key, format_args!("{shown}: {cause}"), ""),
-        }
-    }
-
     /// Reads a boolean.
     pub fn bool(&self, key: &'static str) -> Result<Option<bool>, ConfigError> {
         match self.get(key).map(|entry| &entry.value) {
@@ -215,15 +187,23 @@ impl<'a> Section<'a> {
         key: &'static str,
         words: &[(&str, T)],
     ) -> Result<Option<T>, ConfigError> {
-        let allowed = || words.iter().map(|(word, _)| *word).collect::<Vec<_>>().join(", ");
         match self.get(key).map(|entry| &entry.value) {
             None => Ok(None),
             Some(Value::Text(text)) => match words.iter().find(|(word, _)| word == text) {
                 Some((_, meaning)) => Ok(Some(*meaning)),
-                None => Err(self.wrong(key, format!("{text:?} is unknown"), allowed())),
+                None => Err(self.wrong(key, format!("{text:?} is unknown"), listed(words))),
             },
-            Some(other) => Err(self.wrong(key, other.kind(), allowed())),
+            Some(other) => Err(self.wrong(key, other.kind(), listed(words))),
         }
+    }
+
+    /// Like [`Self::choice`], for a key that must exist.
+    pub(crate) fn need_choice<T: Copy>(
+        &self,
+        key: &'static str,
+        words: &[(&str, T)],
+    ) -> Result<T, ConfigError> {
+        self.need(key, self.choice(key, words)?, &listed(words))
     }
 
     /// Reads an array of texts, whose length is in `counts`.
@@ -269,6 +249,17 @@ impl<'a> Section<'a> {
         }
     }
 
+    /// Reads a table with `read`, and rejects the keys that this leaves unread.
+    pub(crate) fn table<T>(
+        &self,
+        key: &'static str,
+        read: impl FnOnce(&Self) -> Result<T, ConfigError>,
+    ) -> Result<Option<T>, ConfigError> {
+        let Some(section) = self.section(key)? else { return Ok(None) };
+        let value = read(&section)?;
+        section.finish().map(|()| Some(value))
+    }
+
     /// Reads an array of tables; returns an empty one if the key is missing.
     pub fn sections(&self, key: &'static str) -> Result<Vec<Section<'a>>, ConfigError> {
         let allowed = "an array of tables";
@@ -310,34 +301,14 @@ impl<'a> Section<'a> {
     /// Returns an error if the table has a key that was not read.
     pub fn finish(&self) -> Result<(), ConfigError> {
         let read_keys = self.read_keys.borrow();
-        let Some((key, entry)) =
-            self.table.iter().find(|(key, _)| !read_keys.contains(&key.as_str()))
-        else {
-            return Ok(());
-        };
-        Err(ConfigError {
-            file: self.document.file().to_owned(),
-            origin: Some(entry.origin),
-            key: self.path_of(key),
-            problem: "unknown key".to_owned(),
-            allowed: read_keys.join(", "),
-        })
+        let unknown = self.table.keys().find(|key| !read_keys.contains(&key.as_str()));
+        unknown.map_or(Ok(()), |key| Err(self.wrong(key, "unknown key", read_keys.join(", "))))
     }
 
     /// Creates an error about the value of `key`.
-    pub fn wrong(
-        &self,
-        key: &'static str,
-        problem: impl Display,
-        allowed: impl Display,
-    ) -> ConfigError {
-        ConfigError {
-            file: self.document.file().to_owned(),
-            origin: Some(self.table.get(key).map_or(self.origin, |entry| entry.origin)),
-            key: self.path_of(key),
-            problem: problem.to_string(),
-            allowed: allowed.to_string(),
-        }
+    pub fn wrong(&self, key: &str, problem: impl Display, allowed: impl Display) -> ConfigError {
+        let origin = self.table.get(key).map_or(self.origin, |entry| entry.origin);
+        ConfigError::file(self.document.file(), problem).at(origin, &self.path_of(key), allowed)
     }
 
     fn get(&self, key: &'static str) -> Option<&'a ConfigValue> {
@@ -351,4 +322,8 @@ impl<'a> Section<'a> {
     fn path_of(&self, key: &str) -> String {
         if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) }
     }
+}
+
+fn listed<T>(words: &[(&str, T)]) -> String {
+    Vec::from_iter(words.iter().map(|(word, _)| *word)).join(", ")
 }

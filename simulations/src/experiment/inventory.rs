@@ -32,8 +32,8 @@ impl Inventory {
         let groups = scenario.platform.groups.iter().filter(|group| group.count > 0);
         let memory_max = groups.clone().map(|group| group.memory).max().unwrap_or(0);
         Ok(Self {
-            hosts: groups.clone().map(|group| u64::from(group.count)).sum(),
-            cores: groups.map(|group| u64::from(group.count) * u64::from(group.cores)).sum(),
+            hosts: groups.map(|group| u64::from(group.count)).sum(),
+            cores: scenario.platform.cores(),
             jobs: graph.jobs().len(),
             tasks: graph.tasks().len(),
             objects: graph.objects().len(),

@@ -27,7 +27,7 @@ pub use users::{UserMeans, Users};
 use rayon::prelude::*;
 
 use crate::plural::counted;
-use crate::simulation::{FullOutcome, Outcome, Summary};
+use crate::simulation::{Outcome, Summary};
 
 /// Simulates a scenario under each seed.
 pub fn run_seeds(
@@ -56,15 +56,12 @@ pub struct Runs {
 }
 
 impl Runs {
-    /// Simulates a scenario under each seed, until all jobs are done or until the horizon.
-    pub fn new(scenario: &Scenario, seeds: &[u64]) -> Self {
-        Self::with_users(scenario, seeds).0
-    }
-
-    /// Like [`Self::new`], with the results of each user.
+    /// Simulates a scenario under each seed, until all jobs are done or until the horizon. Returns the results of
+    /// each user too.
     pub fn with_users<'a>(scenario: &'a Scenario, seeds: &[u64]) -> (Self, Users<'a>) {
         let simulate = |seed| {
-            let FullOutcome { outcome, users } = scenario.simulate_fully(seed)?;
+            let mut outcome = scenario.simulate(seed)?;
+            let users = std::mem::take(&mut outcome.users);
             let notes = (outcome.summary.clone(), outcome.warnings.clone(), outcome.cutoff.clone());
             Ok((notes, users, (seed == seeds[0]).then_some(outcome)))
         };

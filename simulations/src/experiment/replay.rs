@@ -34,19 +34,12 @@ pub struct Measured {
 }
 
 impl Replay<'_> {
-    /// Returns the scenario, and facts about the recorded build.
+    /// Returns the scenario, and the recording.
     ///
     /// The scenario has the machines of the recording, and the additional ones. The machine that
     /// recorded the build has every source; the others start with empty caches. All have the same
     /// sandbox start time. Additional machines have the cores and the speed of the first
     /// machine that executed runs.
-    pub fn document(&self, trace: &Path) -> Result<(Document, RecordedBuild), ConfigError> {
-        let (document, trace) =
-            self.measured(trace, Measured { bandwidth: false, latency: false })?;
-        Ok((document, trace.recorded()))
-    }
-
-    /// Like [`Self::document`], with the network of the recording. Returns the recording too.
     pub fn measured(
         &self,
         path: &Path,
@@ -175,8 +168,12 @@ mod tests {
     const ALONE: Replay<'_> =
         Replay { hosts: 0, bandwidth: "1 Gbit/s", latency: "1 ms", policy: "critical-path" };
 
+    fn scenario_of(replay: Replay<'_>) -> (Document, Trace) {
+        replay.measured(&steps(), Measured { bandwidth: false, latency: false }).unwrap()
+    }
+
     fn makespan(replay: Replay<'_>, settings: &[&str]) -> f64 {
-        let (mut document, _) = replay.document(&steps()).unwrap();
+        let (mut document, _) = scenario_of(replay);
         settings.iter().for_each(|setting| document.set(setting).unwrap());
         Scenario::read(&document).unwrap().run(1).unwrap().summary.makespan_s
     }
@@ -185,7 +182,7 @@ mod tests {
     /// the order of the makefile.
     #[test]
     fn a_replay_on_the_same_machine_takes_the_recorded_time() {
-        let (_, recorded) = ALONE.document(&steps()).unwrap();
+        let recorded = scenario_of(ALONE).1.recorded();
         let replayed = makespan(Replay { policy: "fifo", ..ALONE }, &[]);
         let ratio = replayed / recorded.makespan_s;
         assert!((0.98..1.02).contains(&ratio), "{replayed} s, recorded {} s", recorded.makespan_s);
@@ -213,7 +210,7 @@ mod tests {
         let document = Document::parse(&text, "a", Path::new("")).unwrap();
         let workload = document.root().section("workload").unwrap().unwrap();
         assert_eq!(workload.text("file").unwrap(), Some("a\"b\\c\n\u{7f}.json"));
-        let wrong = Replay { bandwidth: "much", ..ALONE }.document(&steps()).unwrap().0;
+        let wrong = scenario_of(Replay { bandwidth: "much", ..ALONE }).0;
         let error = Scenario::read(&wrong).unwrap_err().to_string();
         assert!(error.contains("access.bandwidth: \"much\""), "{error}");
     }

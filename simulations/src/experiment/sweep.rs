@@ -224,12 +224,6 @@ impl Sweep {
         files.into_iter().cloned().collect()
     }
 
-    /// Like [`Self::simulate`], but returns the error of the first cell that failed.
-    pub fn run(&self, directory: &Path) -> Result<Progress, SweepError> {
-        let SweepResult { progress, errors, .. } = self.simulate(directory)?;
-        errors.into_iter().next().map_or(Ok(progress), Err)
-    }
-
     /// Simulates every cell and writes `summary.csv`, whatever happens in single cells. Each cell
     /// writes a file in `cells/`, from which an interrupted sweep resumes. The files identify the
     /// scenario, its settings, the seeds, and the contents of the files that the scenario names.
@@ -276,7 +270,7 @@ impl Sweep {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(at(path)(error)),
         }
-        let runs = Runs::new(&cell.scenario, &self.seeds);
+        let (runs, _) = Runs::with_users(&cell.scenario, &self.seeds);
         let names: Vec<&str> = self.names.iter().map(String::as_str).collect();
         let rows = runs.summaries.iter().map(|(seed, s)| (cell.values.as_slice(), *seed, s));
         let mut table = Vec::new();

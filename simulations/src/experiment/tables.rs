@@ -85,8 +85,7 @@ pub fn write_summaries<'a>(
 /// Writes one row per task. Times are in seconds since the start; `fetched_bytes` is the size of
 /// the objects fetched for the task.
 pub fn write_tasks(out: impl Write, graph: &Graph, outcome: &Outcome) -> csv::Result<()> {
-    let mut writer = csv::Writer::from_writer(out);
-    writer.write_record([
+    let head = [
         "task",
         "job",
         "class",
@@ -103,12 +102,12 @@ pub fn write_tasks(out: impl Write, graph: &Graph, outcome: &Outcome) -> csv::Re
         "cores",
         "user",
         "killed",
-    ])?;
-    for (id, record) in outcome.records() {
+    ];
+    let rows = outcome.records().map(|(id, record)| {
         let task = graph.task(id);
         // An unfinished task has no host and no times.
         let if_done = |text: String| if outcome.is_done(id) { text } else { String::new() };
-        writer.write_record([
+        [
             id.0.to_string(),
             task.job.0.to_string(),
             text_cell(&graph.classes()[usize::from(task.class)]),
@@ -125,10 +124,9 @@ pub fn write_tasks(out: impl Write, graph: &Graph, outcome: &Outcome) -> csv::Re
             graph.cores(id).to_string(),
             graph.jobs()[task.job.index()].user.to_string(),
             if_done(u8::from(record.is_killed).to_string()),
-        ])?;
-    }
-    writer.flush()?;
-    Ok(())
+        ]
+    });
+    write_table(out, &head, rows)
 }
 
 /// Writes one row per host, with the speed that it has under a seed.

@@ -5,7 +5,6 @@
 //! the same bytes everywhere.
 
 mod distribution;
-mod heap;
 mod processors;
 mod queue;
 mod random;

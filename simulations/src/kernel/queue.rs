@@ -1,6 +1,9 @@
 //! Queue of future events.
 
-use super::heap::MinHeap;
+use std::cmp::Reverse;
+
+use dary_heap::QuaternaryHeap;
+
 use super::time::SimTime;
 
 /// Bits of an event's order number that hold its slot. The other bits count events.
@@ -93,7 +96,7 @@ impl<E> EventQueue<E> {
         let event = self.remove(id.0)?;
         if self.heap.len() > 64 && self.heap.len() > 2 * self.len() {
             let slots = &self.slots;
-            self.heap.retain(|key| is_pending(slots, *key as u64));
+            self.heap.settled().retain(|Reverse(key)| is_pending(slots, *key as u64));
         }
         Some(event)
     }
@@ -109,7 +112,7 @@ impl<E> EventQueue<E> {
     /// Returns the time of the next event.
     pub fn next_time(&mut self) -> Option<SimTime> {
         loop {
-            let key = self.heap.peek()?;
+            let key = self.heap.settled().peek()?.0;
             if is_pending(&self.slots, key as u64) {
                 return Some(SimTime::from_ns((key >> 64) as u64));
             }
@@ -138,6 +141,44 @@ impl<E> EventQueue<E> {
         let event = entry.event.take()?;
         self.free.push(slot as u32);
         Some(event)
+    }
+}
+
+/// Min-heap whose root stays vacant after a removal, until the next operation.
+///
+/// A typical event schedules its successor. Filling the vacant root with it costs one sift down; a
+/// removal followed by an insertion would cost two passes.
+#[derive(Debug, Default)]
+struct MinHeap {
+    keys: QuaternaryHeap<Reverse<u128>>,
+    is_vacant: bool,
+}
+
+impl MinHeap {
+    fn len(&self) -> usize {
+        self.keys.len() - usize::from(self.is_vacant)
+    }
+
+    fn push(&mut self, key: u128) {
+        if !std::mem::take(&mut self.is_vacant) {
+            self.keys.push(Reverse(key));
+        } else if let Some(mut root) = self.keys.peek_mut() {
+            *root = Reverse(key);
+        }
+    }
+
+    fn pop(&mut self) -> Option<u128> {
+        let Reverse(least) = *self.settled().peek()?;
+        self.is_vacant = true;
+        Some(least)
+    }
+
+    /// Returns the keys, without a vacant root.
+    fn settled(&mut self) -> &mut QuaternaryHeap<Reverse<u128>> {
+        if std::mem::take(&mut self.is_vacant) {
+            self.keys.pop();
+        }
+        &mut self.keys
     }
 }
 

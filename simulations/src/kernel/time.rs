@@ -26,6 +26,11 @@ impl SimTime {
         Self(ns)
     }
 
+    /// Returns the time `seconds` after the start, rounded like [`SimDuration::from_seconds`].
+    pub fn from_seconds(seconds: f64) -> Self {
+        Self::ZERO + SimDuration::from_seconds(seconds)
+    }
+
     /// Returns nanoseconds since the start.
     pub const fn ns(self) -> u64 {
         self.0

@@ -34,7 +34,7 @@ impl SimBurst {
     /// Returns the burst of the group that has one.
     pub(super) fn of(platform: &Platform) -> Option<Self> {
         let at = platform.groups.iter().position(|group| group.burst.is_some())?;
-        let first: u32 = platform.groups[..at].iter().map(|group| group.count).sum();
+        let first = platform.first_host(at);
         let (group, limits) = (&platform.groups[at], platform.groups[at].burst?);
         let machine = Burst::new(BurstPolicy {
             workers_max: group.count,
@@ -60,12 +60,7 @@ impl MeshSim<'_> {
         let (now, time) = (self.world.queue.now(), self.world.time());
         let Some(mut burst) = self.burst.take() else { return };
         let mut inputs = self.start_and_end_hosts(&mut burst);
-        if let Some(leases) = self
-            .world
-            .homes
-            .first()
-            .and_then(|home| self.world.members[home.index()].as_ref()?.leases())
-        {
+        if let Some(leases) = self.world.homes.first().and_then(|home| self.world.leases(*home)) {
             let mut backlog = leases.backlog(time);
             for (peer, held, _, slots) in leases.claimants() {
                 let Some(worker) = burst.workers.get_mut(&host_of(peer)) else { continue };
@@ -104,7 +99,8 @@ impl MeshSim<'_> {
                 }
             }
         }
-        self.world.totals.burst_core_s = SimDuration::from(burst.machine.core_time()).seconds();
+        self.world.totals.summary.burst_core_s =
+            SimDuration::from(burst.machine.core_time()).seconds();
         if burst.machine.end().is_none() {
             self.world.queue.schedule(now + POLL_INTERVAL.into(), MeshEvent::BurstPoll);
         }
@@ -123,8 +119,7 @@ impl MeshSim<'_> {
                 member.on_timer(now, actions);
             });
             self.on_host_down(host);
-            self.world.stores[host.index()] =
-                Store::new(self.world.hosts.group(self.world.setup.platform, host).store);
+            self.world.stores[host.index()] = Store::new(self.world.group(host).store);
             burst.free.push(host);
             ended.push(Input::Ended(worker.id));
         }

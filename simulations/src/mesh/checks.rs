@@ -95,7 +95,7 @@ impl Checks {
             check.start(world);
             return None;
         };
-        world.totals.checks += 1;
+        world.totals.summary.checks += 1;
         let (worker, _) = check.receipt.worker;
         let checker = self.checkers.get_mut(&check.receipt.home)?;
         let judgement = checker.audits.judge(peer(worker), Finding::Audited(result));
@@ -103,10 +103,9 @@ impl Checks {
             Some(next) => next.start(world),
             None => checker.cores_free += 1,
         }
-        world.totals.lies_found += u64::from(judgement.is_liar);
+        world.totals.summary.lies_found += u64::from(judgement.is_liar);
         if judgement.is_liar && checker.found.insert(worker) {
-            world.totals.liars_found += 1;
-            world.totals.liars_found_at += world.queue.now().seconds();
+            world.totals.count_liar(world.queue.now());
         }
         Some((check.receipt, judgement))
     }
@@ -124,8 +123,7 @@ impl MeshSim<'_> {
         self.evaluate_receipt(receipt, judgement.receipt());
         if judgement.is_liar {
             self.liars.block(self.world.queue.now(), home, worker);
-            let input = lease::Input::FalseResult(peer(worker));
-            self.drive(home, |member, now, actions| member.lease(now, input, actions));
+            self.lease(home, lease::Input::FalseResult(peer(worker)));
         }
     }
 }

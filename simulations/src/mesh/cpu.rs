@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use mesh_protocol::wire::claim::FromRequester;
 
-use super::MeshSim;
 use super::event::{MeshEvent, Message};
+use super::streams::ClaimStream;
+use super::world::MeshWorld;
 use crate::kernel::{EventId, EventQueue, Processors, SimDuration};
 use crate::platform::{CpuCosts, HostId, Platform, SharedMachine};
 
@@ -92,11 +93,8 @@ impl SharedCpus {
 
     fn schedule_next_end(&mut self, queue: &mut EventQueue<MeshEvent>, machine: usize) {
         let shared = &mut self.shared[machine];
-        if let Some(timer) = shared.timer.take() {
-            queue.cancel(timer);
-        }
         let next = shared.processors.next_end();
-        shared.timer = next.map(|at| queue.schedule(at, MeshEvent::CpuTimeElapsed(machine)));
+        queue.replace(&mut shared.timer, next.map(|at| (at, MeshEvent::CpuTimeElapsed(machine))));
     }
 
     /// Ends the first work item of a machine, and returns its event.
@@ -124,51 +122,51 @@ impl SharedCpus {
     }
 }
 
-impl MeshSim<'_> {
-    /// Returns the user and the CPU time of an event, or `None` if its host shares no machine.
-    pub(super) fn cost(&self, event: &MeshEvent) -> Option<(CpuUser, SimDuration)> {
-        if self.world.setup.platform.machines.is_empty() {
-            return None;
+/// Returns the user and the CPU time of an event, or `None` if its host shares no machine.
+pub(super) fn cost(
+    world: &MeshWorld<'_>,
+    streams: &[ClaimStream],
+    event: &MeshEvent,
+) -> Option<(CpuUser, SimDuration)> {
+    if world.setup.platform.machines.is_empty() {
+        return None;
+    }
+    let half = |cost: SimDuration| SimDuration::from_ns(cost.ns() / 2);
+    let by = |host, thread, cost: &dyn Fn(CpuCosts) -> SimDuration| {
+        let machine = world.group(host).machine?;
+        let costs = world.setup.platform.machines[machine].costs;
+        Some((CpuUser { host, machine, thread }, cost(costs)))
+    };
+    let home = |task| world.setup.home(world.setup.graph.task(task).job);
+    match event {
+        MeshEvent::OfferReceived(host, ..) => by(*host, Some(Thread::Node), &|costs| costs.message),
+        MeshEvent::MessageReceived(index, end) => {
+            let (host, ..) = streams[*index as usize].at(*end);
+            by(host, Some(Thread::Node), &|costs| costs.message)
         }
-        let half = |cost: SimDuration| SimDuration::from_ns(cost.ns() / 2);
-        let by = |host, thread, cost: &dyn Fn(CpuCosts) -> SimDuration| {
-            let machine = self.world.hosts.group(self.world.setup.platform, host).machine?;
-            let costs = self.world.setup.platform.machines[machine].costs;
-            Some((CpuUser { host, machine, thread }, cost(costs)))
-        };
-        let home = |task| self.world.setup.home(self.world.setup.graph.task(task).job);
-        match event {
-            MeshEvent::OfferReceived(host, ..) => {
-                by(*host, Some(Thread::Node), &|costs| costs.message)
-            }
-            MeshEvent::MessageReceived(index, end) => {
-                let (host, ..) = self.streams[*index as usize].at(*end);
-                by(host, Some(Thread::Node), &|costs| costs.message)
-            }
-            MeshEvent::SendMessage(index, to, message) => {
-                let (host, ..) = self.streams[*index as usize].at(to.other());
-                let is_lease = matches!(**message, Message::FromRequester(FromRequester::Lease(_)));
-                by(host, Some(Thread::Node), &|costs| match is_lease {
-                    true => costs.message + half(costs.lease),
-                    false => costs.message,
-                })
-            }
-            MeshEvent::OutputsFetched(_, receipt) => {
-                by(receipt.home, Some(Thread::Node), &|costs| half(costs.lease))
-            }
-            MeshEvent::TaskSubmitted(task) => {
-                by(home(*task), Some(Thread::User), &|costs| half(costs.submit))
-            }
-            MeshEvent::ResultReceived(host, _) => {
-                by(*host, Some(Thread::User), &|costs| half(costs.submit))
-            }
-            MeshEvent::SandboxStarted(host, ..) => by(*host, None, &|costs| half(costs.sandbox)),
-            MeshEvent::Executed(host, _, run) => {
-                let member = self.world.members[host.index()].as_ref();
-                let running = member.and_then(|member| member.running.get(run))?;
-                if running.is_lie { None } else { by(*host, None, &|costs| half(costs.sandbox)) }
-            }
-            _ => None,
+        MeshEvent::SendMessage(index, to, message) => {
+            let (host, ..) = streams[*index as usize].at(to.other());
+            let is_lease = matches!(**message, Message::FromRequester(FromRequester::Lease(_)));
+            by(host, Some(Thread::Node), &|costs| match is_lease {
+                true => costs.message + half(costs.lease),
+                false => costs.message,
+            })
         }
+        MeshEvent::OutputsFetched(_, receipt) => {
+            by(receipt.home, Some(Thread::Node), &|costs| half(costs.lease))
+        }
+        MeshEvent::TaskSubmitted(task) => {
+            by(home(*task), Some(Thread::User), &|costs| half(costs.submit))
+        }
+        MeshEvent::ResultReceived(host, _) => {
+            by(*host, Some(Thread::User), &|costs| half(costs.submit))
+        }
+        MeshEvent::SandboxStarted(host, ..) => by(*host, None, &|costs| half(costs.sandbox)),
+        MeshEvent::Executed(host, _, run) => {
+            let member = world.members[host.index()].as_ref();
+            let running = member.and_then(|member| member.running.get(run))?;
+            if running.is_lie { None } else { by(*host, None, &|costs| half(costs.sandbox)) }
+        }
+        _ => None,
     }
 }

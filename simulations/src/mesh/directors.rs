@@ -34,8 +34,6 @@ const STUCK_AFTER: Span = Span::from_s(600);
 /// Program of one requester.
 struct Director {
     session: Session,
-    /// Tasks that the program may place.
-    open: BTreeSet<TaskId>,
     /// Claimants with room after the last answer; `None` if the program has news or asked for a call.
     seen: Option<Vec<Room>>,
     wake: Option<EventId>,
@@ -66,12 +64,8 @@ impl Directors {
             );
             return Err(RunError::Policy { policy: POLICY, at: SimTime::ZERO, reason });
         }
-        let director = || Director {
-            session: Session::of_requester(invocation.clone()),
-            open: BTreeSet::new(),
-            seen: None,
-            wake: None,
-        };
+        let director =
+            || Director { session: Session::new(invocation.clone(), true), seen: None, wake: None };
         Ok(Self {
             all: homes.iter().map(|home| (*home, director())).collect(),
             estimates: setup.estimates.of(setup.graph, setup.seed),
@@ -101,24 +95,10 @@ impl Directors {
         }
     }
 
-    pub(super) fn report_ready(&mut self, now: SimTime, home: HostId, task: TaskId) {
-        self.progress = now;
-        if let Some(director) = self.inform(home)
-            && director.open.insert(task)
-        {
-            director.session.updates.ready.push(task.0);
-        }
-    }
-
     /// Reports that a command is no longer ready, because its session has taken it back.
     pub(super) fn withdraw(&mut self, home: HostId, task: TaskId) {
-        let Some(director) = self.inform(home) else { return };
-        if director.open.remove(&task) {
-            let updates = &mut director.session.updates;
-            match updates.ready.iter().rposition(|ready| *ready == task.0) {
-                Some(at) => drop(updates.ready.remove(at)),
-                None => updates.unready.push(task.0),
-            }
+        if let Some(director) = self.inform(home) {
+            director.session.withdraw(task);
         }
     }
 
@@ -142,11 +122,11 @@ impl Directors {
 
     /// Reports a task as ready if it waits for a lease.
     pub(super) fn offer(&mut self, world: &MeshWorld<'_>, home: HostId, task: TaskId) {
-        let leases = world.members[home.index()].as_deref().and_then(SimMember::leases);
-        if self.all.contains_key(&home)
-            && leases.is_some_and(|it| it.is_queued(RunId(task.0.into())))
+        if world.leases(home).is_some_and(|it| it.is_queued(RunId(task.0.into())))
+            && let Some(director) = self.inform(home)
         {
-            self.report_ready(world.queue.now(), home, task);
+            director.session.offer(task);
+            self.progress = world.queue.now();
         }
     }
 
@@ -169,32 +149,32 @@ impl Directors {
     }
 }
 
-impl MeshSim<'_> {
-    /// Returns the claimants of a requester that accept a lease, within the scenario's `ahead`.
-    fn rooms(&self, home: HostId) -> Vec<Room> {
-        let leases = self.world.members[home.index()].as_deref().and_then(SimMember::leases);
-        let rooms = leases.into_iter().flat_map(|leases| leases.rooms(self.world.time()));
-        let rooms =
-            rooms.filter(|room| room.peer.is_some() || self.sessions.kind() == TaskKind::Thunks);
-        let rooms = rooms.map(|room| Room {
-            queue: self.world.setup.ahead.saturating_sub(room.queued).min(room.queue),
-            ..room
-        });
-        rooms.filter(|room| room.slots + room.queue > 0).collect()
-    }
+/// Returns the claimants of a requester that accept a lease, within the scenario's `ahead`.
+fn open_rooms(world: &MeshWorld<'_>, kind: TaskKind, home: HostId) -> Vec<Room> {
+    let leases = world.leases(home);
+    let rooms = leases.into_iter().flat_map(|leases| leases.rooms(world.time()));
+    let rooms = rooms.filter(|room| room.peer.is_some() || kind == TaskKind::Thunks);
+    let rooms = rooms.map(|room| Room {
+        queue: world.setup.ahead.saturating_sub(room.queued).min(room.queue),
+        ..room
+    });
+    rooms.filter(|room| room.slots + room.queue > 0).collect()
+}
 
+impl MeshSim<'_> {
     /// Asks the programs of the requesters for which something has changed in this instant.
     pub(super) fn direct(&mut self) -> Result<(), RunError> {
         for home in std::mem::take(&mut self.directors.touched) {
-            let Some(director) = self.directors.all.get(&home).filter(|it| !it.open.is_empty())
+            let Some(director) =
+                self.directors.all.get(&home).filter(|it| !it.session.open.is_empty())
             else {
                 continue;
             };
-            let rooms = self.rooms(home);
+            let rooms = open_rooms(&self.world, self.settings.task_kind, home);
             if !rooms.is_empty() && director.seen.as_ref() != Some(&rooms) {
                 self.ask_director(home, &rooms)?;
             }
-            let rooms = self.rooms(home);
+            let rooms = open_rooms(&self.world, self.settings.task_kind, home);
             if let Some(director) = self.directors.all.get_mut(&home) {
                 // The lease machine may have refused a placement.
                 director.seen = director.session.updates.ready.is_empty().then_some(rooms);
@@ -210,7 +190,7 @@ impl MeshSim<'_> {
         let (setup, at) = (self.world.setup, self.world.queue.now());
         let free = rooms.iter().map(|room| {
             let host = room.peer.map_or(home, host_of);
-            let memory = leasable_memory(self.world.hosts.group(setup.platform, host));
+            let memory = leasable_memory(self.world.group(host));
             FreeHost { host: host.0, idle: room.slots, room: room.slots + room.queue, memory }
         });
         let mut free = Vec::from_iter(free);
@@ -221,10 +201,9 @@ impl MeshSim<'_> {
         let answer = director.session.ask((&setup, &self.world.hosts), at, free);
         let (placements, wake) =
             answer.map_err(|reason| RunError::Policy { policy: POLICY, at, reason })?;
-        let wake = wake.map(|at| self.world.queue.schedule(at, MeshEvent::PolicyWake(home)));
-        if let Some(earlier) = std::mem::replace(&mut director.wake, wake) {
-            self.world.queue.cancel(earlier);
-        }
+        self.world
+            .queue
+            .replace(&mut director.wake, wake.map(|at| (at, MeshEvent::PolicyWake(home))));
         for Assignment { task, host } in placements {
             let (task, host) = (TaskId(task), HostId(host));
             let invalid =
@@ -233,7 +212,7 @@ impl MeshSim<'_> {
                 .directors
                 .all
                 .get_mut(&home)
-                .is_some_and(|director| director.open.remove(&task))
+                .is_some_and(|director| director.session.open.remove(&task))
             {
                 return invalid("the task is not ready");
             }
@@ -244,9 +223,10 @@ impl MeshSim<'_> {
                 }
                 Some((room, _)) => *room -= 1,
             }
-            let input =
-                lease::Input::Place(RunId(task.0.into()), (host != home).then(|| peer(host)));
-            self.drive(home, |member, now, actions| member.lease(now, input, actions));
+            self.lease(
+                home,
+                lease::Input::Place(RunId(task.0.into()), (host != home).then(|| peer(host))),
+            );
             self.directors.offer(&self.world, home, task);
         }
         Ok(())

@@ -339,7 +339,7 @@ impl Downloads {
         download.received += 1;
         let is_complete = download.received == download.parts.unwrap_or(1);
         let followers = std::mem::take(&mut download.followers);
-        world.totals.bytes += bytes;
+        world.totals.summary.bytes_moved += bytes;
         let (started, finished) = (since, world.queue.now());
         world.history.add_transfer(TransferRecord { from, to, bytes, started, finished });
         if let Cargo::Input { task, .. } = download.order.cargo {
@@ -354,7 +354,7 @@ impl Downloads {
         if !is_complete {
             return self.next_part(world, id);
         }
-        world.totals.transfers += 1;
+        world.totals.summary.transfers += 1;
         self.deliver_cargo(world, id);
     }
 

@@ -14,6 +14,7 @@ use mesh_protocol::wire::offer::Offer;
 use super::member::{Execution, Fetched};
 use crate::kernel::{SimDuration, SimTime};
 use crate::platform::HostId;
+use crate::simulation::HostEvent;
 use crate::workload::{JobId, TaskId};
 
 pub(super) enum MeshEvent {
@@ -38,10 +39,7 @@ pub(super) enum MeshEvent {
     OutputsFetched(u32, PendingReceipt),
     /// An execution of a check has ended.
     CheckDone(Box<Check>),
-    HostDown(HostId),
-    /// The owner of a host starts or stops using it.
-    OwnerActive(HostId, bool),
-    HostUp(HostId),
+    Host(HostId, HostEvent),
     /// Other hosts detect the outage of a host.
     OutageDetected(HostId),
     /// The last message of a worker has reached a requester, which will drop it at this time.

@@ -13,10 +13,10 @@ use mesh_protocol::wire::offer::ResourceClass;
 
 use super::bursts::SimBurst;
 use super::checks::Checks;
-use super::cpu::SharedCpus;
+use super::cpu::{self, SharedCpus};
 use super::directors::Directors;
 use super::downloads::Downloads;
-use super::event::{MeshEvent, Message, StreamEnd};
+use super::event::{MeshEvent, Message, PendingReceipt, StreamEnd};
 use super::liars::LiarTracker;
 use super::member::{Action, SimMember, host_of};
 use super::node_limits::{self, Limit};
@@ -25,67 +25,60 @@ use super::roles::Membership;
 use super::sessions::{Sessions, Step};
 use super::tasks::{self, TaskKind, TaskTable};
 use super::world::MeshWorld;
-use super::{ClaimProtocol, MeshSim, Options, ProtocolPolicies};
+use super::{ClaimProtocol, MeshSim, Settings};
 use crate::kernel::SimTime;
-use crate::platform::HostId;
+use crate::platform::{HostId, OutageKind};
 use crate::simulation::memory::{EVENT_BYTES, Gauge};
-use crate::simulation::{FinalState, FullOutcome, Remainder, RunError, Setup, TaskRecord};
+use crate::simulation::{FinalState, HostEvent, Outcome, Remainder, RunError, Setup, TaskRecord};
 use crate::workload::{JobId, TaskId};
 
 /// Run times that the requesters remember.
 pub(super) type Histories = BTreeMap<HostId, History>;
 
 impl<'a> MeshSim<'a> {
-    pub(super) fn new(
-        setup: Setup<'a>,
-        policies: ProtocolPolicies,
-        options: &Options,
-        kind: TaskKind,
-        lacks_speeds: bool,
-    ) -> Result<Self, RunError> {
+    pub(super) fn new(setup: Setup<'a>, settings: &'a Settings) -> Result<Self, RunError> {
         node_limits::check_tasks(&setup)?;
         let world = MeshWorld::new(setup);
-        let hosts = (0..world.hosts.len() as u32).map(HostId);
+        let hosts = world.hosts.ids();
         // Heartbeats use the CPU of a shared machine, and a very long latency makes them late.
-        let is_quiet = !options.sends_heartbeats
+        let is_quiet = !settings.sends_heartbeats
             && setup.platform.machines.is_empty()
             && Span::from(setup.platform.control_latency) <= limits::HEARTBEAT;
         let mut sim = Self {
             simulation: Simulation {
                 is_quiet,
                 // Each repetition of an offer probes other hosts.
-                keeps_offers: is_quiet && !matches!(policies.claims, ClaimProtocol::Probing(_)),
-                is_directed: options.external.is_some(),
+                keeps_offers: is_quiet && !matches!(settings.claims, ClaimProtocol::Probing(_)),
+                is_directed: settings.external.is_some(),
             },
-            membership: Membership::new(&setup, options.confirms_all),
-            sessions: Sessions::new(kind, hosts.len()),
+            membership: Membership::new(&setup, settings.confirms_all),
+            sessions: Sessions::new(settings.task_kind, hosts.len()),
             downloads: Downloads::new(&world.topology),
-            directors: Directors::new(&setup, &world.homes, options.external.as_ref())?,
+            directors: Directors::new(&setup, &world.homes, settings.external.as_ref())?,
             memory: Gauge::default(),
             machines: SharedCpus::new(setup.platform),
             streams: Vec::new(),
             free_streams: Vec::new(),
             owner_active: vec![false; hosts.len()],
-            lacks_speeds,
-            tasks: TaskTable::new(setup, kind),
+            tasks: TaskTable::new(setup, settings.task_kind),
             thunks: vec![None; setup.graph.tasks().len()],
             job_done_at: vec![SimTime::ZERO; setup.graph.jobs().len()],
             offers: Offers::new(hosts.clone().map(|host| world.is_volunteer(host))),
-            follows_levels: policies.names.make(0).placement.follows_levels(),
+            follows_levels: settings.names.make(0).placement.follows_levels(),
             liars: LiarTracker::new(&setup, &world.hosts, &world.is_home),
-            checks: Checks::new(policies.check_permille, setup.seed),
+            checks: Checks::new(settings.check_permille, setup.seed),
             burst: SimBurst::of(setup.platform),
             error: None,
             world,
-            policies,
+            settings,
         };
         for host in hosts {
-            if sim.world.hosts.group(setup.platform, host).burst.is_none() {
+            if sim.world.group(host).burst.is_none() {
                 sim.start_host(host);
             }
         }
         sim.poll_burst();
-        sim.world.start_outages();
+        sim.world.availability.start(&mut sim.world.queue, &mut sim.world.history);
         if let Some(first) = setup.graph.jobs().first() {
             sim.world.queue.schedule(first.arrival, MeshEvent::JobArrived(JobId(0)));
         }
@@ -93,14 +86,13 @@ impl<'a> MeshSim<'a> {
     }
 
     /// Simulates requesters that begin with these histories, and leaves theirs there.
-    pub(super) fn run(mut self, histories: &mut Histories) -> Result<FullOutcome, RunError> {
+    pub(super) fn run(mut self, histories: &mut Histories) -> Result<Outcome, RunError> {
         for (home, history) in std::mem::take(histories) {
-            let input = lease::Input::History(Box::new(history));
-            self.drive(home, |member, now, actions| member.lease(now, input, actions));
+            self.lease(home, lease::Input::History(Box::new(history)));
         }
         let left = self.run_to_horizon()?;
         for home in self.world.homes.clone() {
-            let leases = self.world.member(home).and_then(|member| member.leases());
+            let leases = self.world.leases(home);
             histories.extend(leases.map(|leases| (home, leases.history().clone())));
         }
         Ok(self.into_outcome(left))
@@ -148,7 +140,7 @@ impl<'a> MeshSim<'a> {
         left
     }
 
-    fn into_outcome(mut self, left: Option<Remainder>) -> FullOutcome {
+    fn into_outcome(mut self, left: Option<Remainder>) -> Outcome {
         let last = self.world.queue.now().min(self.world.setup.horizon);
         // Second copies may still run when the last result arrives.
         for running in self.world.members.iter().flatten().flat_map(|it| it.running.values()) {
@@ -156,7 +148,7 @@ impl<'a> MeshSim<'a> {
         }
         let end = Time::from(last);
         for beats in self.streams.iter_mut().filter_map(|stream| stream.heartbeats.as_mut()) {
-            self.world.totals.messages +=
+            self.world.totals.summary.messages +=
                 beats.close(end, StreamEnd::Worker) + beats.close(end, StreamEnd::Requester);
         }
         let state = FinalState {
@@ -167,14 +159,16 @@ impl<'a> MeshSim<'a> {
             totals: self.world.totals,
             events: self.world.queue.fired(),
         };
-        let mut full = state.outcome(self.world.records, self.world.history, left);
-        full.outcome.warnings = self.world.limits.iter().map(|limit| limit.warning()).collect();
-        full
+        let outcome = state.outcome(self.world.records, self.world.history, left);
+        Outcome {
+            warnings: self.world.limits.iter().map(|limit| limit.warning()).collect(),
+            ..outcome
+        }
     }
 
     /// Applies an event, after its CPU time if its host shares a machine.
     pub(super) fn apply_after_cpu_time(&mut self, event: MeshEvent) {
-        match self.cost(&event) {
+        match cpu::cost(&self.world, &self.streams, &event) {
             Some((machine, cost)) => {
                 self.machines.use_cpu(&mut self.world.queue, machine, cost, event)
             }
@@ -184,12 +178,17 @@ impl<'a> MeshSim<'a> {
 
     pub(super) fn apply(&mut self, event: MeshEvent) {
         match event {
+            // The host has gone down since the event was scheduled.
+            MeshEvent::Timer(host, incarnation)
+            | MeshEvent::InputsFetched(host, incarnation, ..)
+            | MeshEvent::SandboxStarted(host, incarnation, ..)
+            | MeshEvent::Executed(host, incarnation, _)
+            | MeshEvent::OutputsFetched(incarnation, PendingReceipt { home: host, .. })
+                if self.world.incarnations[host.index()] != incarnation => {}
             MeshEvent::JobArrived(job) => self.on_arrival(job),
-            MeshEvent::Timer(host, incarnation) => {
-                if self.world.incarnations[host.index()] == incarnation {
-                    self.world.member(host).and_then(|member| member.timer.take());
-                    self.drive(host, SimMember::on_timer);
-                }
+            MeshEvent::Timer(host, _) => {
+                self.world.member(host).and_then(|member| member.timer.take());
+                self.drive(host, SimMember::on_timer);
             }
             MeshEvent::OfferReceived(to, from, offers) => {
                 self.drive(to, |member, now, actions| {
@@ -197,16 +196,11 @@ impl<'a> MeshSim<'a> {
                 });
             }
             MeshEvent::MessageReceived(index, end) => self.on_message(index, end),
-            MeshEvent::InputsFetched(host, incarnation, job, fetched) => {
-                if self.world.incarnations[host.index()] == incarnation {
-                    let input = claim::Input::Fetched(job, fetched);
-                    self.drive(host, |member, now, actions| member.claim(now, input, actions));
-                }
+            MeshEvent::InputsFetched(host, _, job, fetched) => {
+                self.claim(host, claim::Input::Fetched(job, fetched))
             }
-            MeshEvent::SandboxStarted(host, incarnation, run, took) => {
-                if self.world.incarnations[host.index()] == incarnation {
-                    self.world.schedule_end(host, run, took);
-                }
+            MeshEvent::SandboxStarted(host, _, run, took) => {
+                self.world.schedule_end(host, run, took)
             }
             MeshEvent::SendMessage(index, to, message) => self.on_send(index, to, *message),
             MeshEvent::TaskSubmitted(task) => self.submit(task),
@@ -216,30 +210,20 @@ impl<'a> MeshSim<'a> {
                     self.apply(event);
                 }
             }
-            MeshEvent::Executed(host, incarnation, run) => {
-                if self.world.incarnations[host.index()] == incarnation {
-                    self.on_executed(host, run);
-                }
-            }
-            MeshEvent::OutputsFetched(incarnation, receipt) => {
-                if self.world.incarnations[receipt.home.index()] == incarnation {
-                    self.on_outputs_fetched(receipt);
-                }
-            }
+            MeshEvent::Executed(host, _, run) => self.on_executed(host, run),
+            MeshEvent::OutputsFetched(_, receipt) => self.on_outputs_fetched(receipt),
             MeshEvent::SessionTimer(job) => self.sessions.on_timer(&mut self.world, job),
             MeshEvent::BurstPoll => self.poll_burst(),
             MeshEvent::CheckDone(check) => self.on_check_done(check),
-            MeshEvent::HostDown(host) => self.on_host_down(host),
-            MeshEvent::OwnerActive(host, owner_active) => self.on_owner_active(host, owner_active),
-            MeshEvent::HostUp(host) => {
+            MeshEvent::Host(host, HostEvent::Down) => self.on_host_down(host),
+            MeshEvent::Host(host, HostEvent::OwnerActive(is)) => self.on_owner_active(host, is),
+            MeshEvent::Host(host, HostEvent::Up) => {
                 self.start_host(host);
-                self.world.schedule_outage(host);
+                self.world.schedule_outage(OutageKind::HostDown, host);
             }
             MeshEvent::OutageDetected(host) => self.on_outage_detected(host),
             MeshEvent::WorkerSilent(home, stream, at) => {
-                self.drive(home, |member, now, actions| {
-                    member.lease(now, lease::Input::Silent(stream, at), actions)
-                });
+                self.lease(home, lease::Input::Silent(stream, at));
             }
             MeshEvent::PartRequested(download) => {
                 self.downloads.on_part_requested(&self.world, download)
@@ -270,6 +254,16 @@ impl<'a> MeshSim<'a> {
         self.perform_all(host, actions);
     }
 
+    /// Passes an input to the lease machine of a host.
+    pub(super) fn lease(&mut self, host: HostId, input: lease::Input) {
+        self.drive(host, |member, now, actions| member.lease(now, input, actions));
+    }
+
+    /// Passes an input to the claim machine of a host.
+    pub(super) fn claim(&mut self, host: HostId, input: claim::Input) {
+        self.drive(host, |member, now, actions| member.claim(now, input, actions));
+    }
+
     pub(super) fn perform_all(&mut self, host: HostId, actions: Vec<Action>) {
         for action in actions {
             self.perform(host, action);
@@ -296,21 +290,17 @@ impl<'a> MeshSim<'a> {
             Action::Publish(offer, is_public) => self.publish(host, offer, is_public),
             Action::Open(stream, to, open) => self.open(host, stream, host_of(to), open),
             Action::SendToRequester(stream, message) => {
-                let index =
-                    self.world.member(host).and_then(|member| member.claimed.get(&stream).copied());
-                self.send(index, StreamEnd::Requester, Message::FromWorker(message));
+                self.send(host, stream, StreamEnd::Worker, Message::FromWorker(message));
             }
             Action::SendToWorker(stream, message) => {
-                let is_full = self
+                let served = self
                     .world
                     .member(host)
-                    .is_some_and(|member| member.served.len() > limits::CLAIMANTS);
-                if is_full && matches!(message, FromRequester::Refuse(_)) {
+                    .map(|it| it.streams[StreamEnd::Requester as usize].len());
+                if served > Some(limits::CLAIMANTS) && matches!(message, FromRequester::Refuse(_)) {
                     self.world.limits.insert(Limit::Claimants);
                 }
-                let index =
-                    self.world.member(host).and_then(|member| member.served.get(&stream).copied());
-                self.send(index, StreamEnd::Worker, Message::FromRequester(message));
+                self.send(host, stream, StreamEnd::Requester, Message::FromRequester(message));
             }
             Action::SendLease(stream, lease, name) => {
                 let record = &mut self.world.records[tasks::task_of(name).index()];
@@ -320,30 +310,17 @@ impl<'a> MeshSim<'a> {
                 let (sources, objects) = (Vec::new(), Vec::new());
                 let lease =
                     Lease { lease, thunk: name, bytes: None, sources, objects, rerun: false };
-                let index =
-                    self.world.member(host).and_then(|member| member.served.get(&stream).copied());
-                self.send(
-                    index,
-                    StreamEnd::Worker,
-                    Message::FromRequester(FromRequester::Lease(lease)),
-                );
+                let message = Message::FromRequester(FromRequester::Lease(lease));
+                self.send(host, stream, StreamEnd::Requester, message);
             }
-            Action::CloseClaim(stream) => {
-                let index =
-                    self.world.member(host).and_then(|member| member.claimed.remove(&stream));
-                self.close(index, StreamEnd::Worker);
-            }
-            Action::CloseServed(stream) => {
-                let index =
-                    self.world.member(host).and_then(|member| member.served.remove(&stream));
-                self.close(index, StreamEnd::Requester);
-            }
+            Action::CloseClaim(stream) => self.close(host, stream, StreamEnd::Worker),
+            Action::CloseServed(stream) => self.close(host, stream, StreamEnd::Requester),
             Action::FetchInputs(job, lease) => self.fetch(host, job, &lease),
             Action::FetchOutputs(result) => self.fetch_outputs(host, *result),
             Action::Execute(run, name) => self.execute(host, run, tasks::task_of(name)),
             Action::Stop(run) => self.stop(host, run),
             Action::TaskEnded(run, end) => self.on_ended(host, TaskId(run as u32), end),
-            Action::Wasted(ran) => self.world.totals.wasted_core_s += ran.us() as f64 / 1e6,
+            Action::Wasted(ran) => self.world.totals.summary.wasted_core_s += ran.us() as f64 / 1e6,
             Action::Started(name) => {
                 self.sessions.report(&mut self.world, tasks::task_of(name), offload::Input::Started)
             }
@@ -353,7 +330,7 @@ impl<'a> MeshSim<'a> {
                 self.directors.offer(&self.world, host, task);
             }
             Action::Verify(verification) => self.on_verification(host, verification),
-            Action::Speculated => self.world.totals.speculated += 1,
+            Action::Speculated => self.world.totals.summary.speculated += 1,
         }
     }
 
@@ -386,7 +363,7 @@ impl<'a> MeshSim<'a> {
     fn submit(&mut self, task: TaskId) {
         self.sessions.submit(&mut self.world, task);
         // The steps of commands wait for the end of the event: a withdrawal must not overtake the lease that it revokes.
-        if self.sessions.kind() == TaskKind::Thunks {
+        if self.settings.task_kind == TaskKind::Thunks {
             self.follow_sessions();
         }
     }
@@ -402,13 +379,11 @@ impl<'a> MeshSim<'a> {
                 }
                 Step::Withdraw(task) => {
                     self.directors.withdraw(home, task);
-                    self.drive(home, |member, now, actions| {
-                        member.lease(now, lease::Input::Stop(RunId(task.0.into())), actions)
-                    })
+                    self.lease(home, lease::Input::Stop(RunId(task.0.into())))
                 }
-                Step::Lend(session, cores) => self.drive(home, |member, now, actions| {
-                    member.lease(now, lease::Input::SessionSlots(session, cores), actions)
-                }),
+                Step::Lend(session, cores) => {
+                    self.lease(home, lease::Input::SessionSlots(session, cores))
+                }
             }
         }
     }
@@ -419,13 +394,16 @@ impl<'a> MeshSim<'a> {
         let (run, name) = (RunId(u64::from(task.0)), tasks::thunk_name(task));
         let class = ResourceClass::of(&thunk.spec().limits);
         let ready = lease::Ready::new(run, name, thunk, self.tasks.level(task));
-        if self.policies.claims == ClaimProtocol::Central {
+        if self.settings.claims == ClaimProtocol::Central {
             let expect = member::Input::Expect(Some(class));
             self.drive(home, |member, now, actions| member.handle(now, expect, actions));
         }
         // Volunteers get no commands.
-        let audience =
-            self.membership.audience.clone().filter(|_| self.sessions.kind() == TaskKind::Thunks);
+        let audience = self
+            .membership
+            .audience
+            .clone()
+            .filter(|_| self.settings.task_kind == TaskKind::Thunks);
         let ready = lease::Ready { audience, session: Some(session), ..ready };
         self.drive(home, |member, now, actions| {
             member.handle(now, member::Input::Expect(None), actions);
@@ -439,9 +417,9 @@ impl<'a> MeshSim<'a> {
             return;
         }
         if let Err(class) = end {
-            self.world.totals.repeated += 1;
+            self.world.totals.summary.repeated += 1;
             self.sessions.report(&mut self.world, task, |id| offload::Input::Failed(id, class));
-            if self.sessions.kind() == TaskKind::Thunks {
+            if self.settings.task_kind == TaskKind::Thunks {
                 // The force state machine would retry as well: executions fail here only through
                 // outages and liars.
                 self.submit(task);
@@ -454,10 +432,12 @@ impl<'a> MeshSim<'a> {
 
     fn on_result(&mut self, home: HostId, task: TaskId) {
         self.world.records[task.index()].received = self.world.queue.now();
-        self.world.totals.false_results +=
+        self.world.totals.summary.false_results +=
             u64::from(self.liars.complete(self.world.setup.graph, task));
         if self.follows_levels {
-            self.update_estimates(home, task);
+            let TaskRecord { started, finished, .. } = self.world.records[task.index()];
+            let levels = self.tasks.record_duration(task, (finished - started).into());
+            self.lease(home, lease::Input::Levels(levels));
         }
         self.thunks[task.index()] = None;
         self.world.store_outputs(home, task);
@@ -474,14 +454,5 @@ impl<'a> MeshSim<'a> {
             self.sessions.close(job);
         }
         self.submit_all(ready);
-    }
-
-    /// Records the duration of an accepted execution.
-    fn update_estimates(&mut self, home: HostId, task: TaskId) {
-        let TaskRecord { started, finished, .. } = self.world.records[task.index()];
-        let levels = self.tasks.record_duration(task, (finished - started).into());
-        self.drive(home, |member, now, actions| {
-            member.lease(now, lease::Input::Levels(levels), actions);
-        });
     }
 }

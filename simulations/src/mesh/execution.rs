@@ -51,7 +51,7 @@ impl MeshSim<'_> {
         }
         match self.liars.verify_outputs(now, home, worker, &receipt.outputs) {
             Err(reason) => {
-                self.world.totals.lies_found += 1;
+                self.world.totals.summary.lies_found += 1;
                 self.evaluate_receipt(receipt, Err(reason));
             }
             Ok(()) if receipt.is_checked => self.checks.check(&mut self.world, receipt),
@@ -70,8 +70,7 @@ impl MeshSim<'_> {
             }
             self.liars.record_answer(task, tasks::is_lie(&outputs));
         }
-        let input = lease::Input::OutputsFetched(lease, result);
-        self.drive(home, |member, now, actions| member.lease(now, input, actions));
+        self.lease(home, lease::Input::OutputsFetched(lease, result));
     }
 
     pub(super) fn execute(&mut self, host: HostId, run: Execution, task: TaskId) {

@@ -11,7 +11,7 @@ use mesh_protocol::wire::claim::Lease;
 
 use super::MeshSim;
 use super::downloads::{Cargo, Order};
-use super::event::{MeshEvent, PendingReceipt};
+use super::event::{MeshEvent, PendingReceipt, StreamEnd};
 use super::member::{Fetch, host_of};
 use super::tasks;
 use super::world::MeshWorld;
@@ -48,7 +48,7 @@ impl MeshWorld<'_> {
         }
         let (graph, now) = (self.setup.graph, self.queue.now());
         let store = &mut self.stores[host.index()];
-        self.totals.evicted += store.collect(graph);
+        self.totals.summary.evicted_bytes += store.collect(graph);
         store.unpin(graph, graph.inputs(fetch.task));
         self.queue.schedule(
             now,
@@ -62,8 +62,7 @@ impl MeshSim<'_> {
     pub(super) fn fetch(&mut self, host: HostId, job: JobKey, lease: &Lease) {
         let (graph, task) = (self.world.setup.graph, tasks::task_of(lease.thunk));
         let origin = self.world.setup.home(graph.task(task).job);
-        let stream =
-            self.world.member(host).and_then(|member| member.claimed.get(&job.stream).copied());
+        let stream = self.world.stream(host, StreamEnd::Worker, job.stream);
         let terms = stream
             .and_then(|at| self.streams[at as usize].terms.take_if(|it| it.lease == job.lease));
         let places = terms.into_iter().flat_map(|terms| terms.places);

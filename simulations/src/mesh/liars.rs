@@ -15,7 +15,7 @@ use super::tasks;
 use crate::kernel::{Purpose, RandomStream, SimTime};
 use crate::platform::{HostId, Hosts, Lie};
 use crate::simulation::Setup;
-use crate::workload::{Graph, ObjectOrigin, TaskId};
+use crate::workload::{Graph, TaskId};
 
 /// Liars, the requesters that block them, and false results.
 pub(super) struct LiarTracker {
@@ -45,7 +45,7 @@ impl LiarTracker {
         };
         let tasks = setup.graph.tasks().len();
         Self {
-            lies: (0..hosts.len() as u32).map(|host| lie(HostId(host))).collect(),
+            lies: hosts.ids().map(lie).collect(),
             blocked: BTreeMap::new(),
             is_lie: vec![false; tasks],
             is_false: vec![false; tasks],
@@ -95,13 +95,8 @@ impl LiarTracker {
     /// Accepts the last answer. Returns whether the result is false, because it is a lie or was
     /// computed from a false result.
     pub(super) fn complete(&mut self, graph: &Graph, task: TaskId) -> bool {
-        let mut makers =
-            graph.inputs(task).iter().filter_map(|object| match graph.object(*object).origin {
-                ObjectOrigin::Product(maker) => Some(maker),
-                _ => None,
-            });
         let is_lie = self.is_lie[task.index()];
-        let is_false = is_lie || makers.any(|maker| self.is_false[maker.index()]);
+        let is_false = is_lie || graph.makers(task).any(|maker| self.is_false[maker.index()]);
         self.is_false[task.index()] = is_false;
         is_false
     }

@@ -8,15 +8,14 @@ use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::claim::{self, JobKey};
 use mesh_protocol::sched::force::{Failure, FailureClass};
 use mesh_protocol::sched::lease::{self, PendingResult, Verification};
-use mesh_protocol::sched::member::{self, CoreLimits, Member, Settings, Simulation};
+use mesh_protocol::sched::member::{self, CoreLimits, Member, Simulation};
 use mesh_protocol::sched::offer::{self, Offerer};
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::claim::{Capabilities, FromRequester, FromWorker, Lease, LeaseId, Open};
 use mesh_protocol::wire::offer::Offer;
 
-use super::ProtocolPolicies;
-use super::tasks;
+use super::{Settings, tasks};
 use crate::kernel::{EventId, Purpose, RandomStream, SimTime};
 use crate::platform::HostId;
 use crate::workload::TaskId;
@@ -96,10 +95,9 @@ pub(super) struct SimMember {
     pub(super) running: BTreeMap<Execution, RunningTask>,
     /// Memory that those need together.
     pub(super) running_memory: u128,
-    /// Streams that this member opened to requesters, with their positions in `MeshSim::streams`.
-    pub(super) claimed: BTreeMap<StreamId, u32>,
-    /// Streams that workers opened to this member.
-    pub(super) served: BTreeMap<StreamId, u32>,
+    /// Positions in `MeshSim::streams` of the streams at whose end the member is the worker, and of those at whose
+    /// end it is the requester.
+    pub(super) streams: [BTreeMap<StreamId, u32>; 2],
     pub(super) next_served: u64,
 }
 
@@ -120,16 +118,16 @@ impl SimMember {
     pub(super) fn new(
         now: Time,
         me: Capabilities,
-        (policies, is_home): (ProtocolPolicies, bool),
+        (Settings { names, claims, .. }, is_home): (&Settings, bool),
         (seed, slots): (u64, u32),
         (simulation, has_volunteers): (Simulation, bool),
     ) -> Self {
-        let (delays, claim_spread) = policies.claims.timing();
-        let settings = Settings { me, seed, delays, claim_spread };
+        let (delays, claim_spread) = claims.timing();
+        let settings = member::Settings { me, seed, delays, claim_spread };
         let machine = match is_home {
             true => {
                 let seed = RandomStream::new(seed, Purpose::Policy, 0).next_u64();
-                Member::new(&settings, policies.names.make(seed), now.us()).with_exclusive_cores()
+                Member::new(&settings, names.make(seed), now.us()).with_exclusive_cores()
             }
             false => Member::worker(&settings),
         };
@@ -146,8 +144,7 @@ impl SimMember {
             timer: None,
             running: BTreeMap::new(),
             running_memory: 0,
-            claimed: BTreeMap::new(),
-            served: BTreeMap::new(),
+            streams: Default::default(),
             next_served: 0,
         }
     }

@@ -71,35 +71,26 @@ use self::world::MeshWorld;
 use crate::kernel::SimTime;
 use crate::policy::external::Invocation;
 use crate::simulation::memory::Gauge;
-use crate::simulation::{FullOutcome, RunError, Setup};
+use crate::simulation::{Outcome, RunError, Setup};
 
-/// Policies of all requesters and workers.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ProtocolPolicies {
+/// Settings of all requesters and workers.
+#[derive(Debug, Default)]
+pub(crate) struct Settings {
     /// Placement and speculation policies.
-    pub names: PolicyNames,
+    pub(crate) names: PolicyNames,
+    /// Program that places the tasks, in place of the placement policy.
+    pub(crate) external: Option<Invocation>,
     /// Protocol by which work and free slots find each other.
-    pub claims: ClaimProtocol,
+    pub(crate) claims: ClaimProtocol,
     /// Share of the results of proven workers that a requester checks, in thousandths. 0 disables
     /// checks.
-    pub check_permille: u32,
-}
-
-/// Further settings of the mesh engine.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Options {
-    /// True if every heartbeat and every repetition of an offer is an event.
-    pub sends_heartbeats: bool,
+    pub(crate) check_permille: u32,
     /// True if a trusted member executes every result of a volunteer again.
-    pub confirms_all: bool,
-    /// Program that places the tasks, in place of the placement policy.
-    pub external: Option<Invocation>,
-}
-
-/// Knowledge of the requesters at the start.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Knowledge {
-    /// Number of earlier runs of the same setup that they remember.
+    pub(crate) confirms_all: bool,
+    /// True if every heartbeat and every repetition of an offer is an event.
+    pub(crate) sends_heartbeats: bool,
+    pub(crate) task_kind: TaskKind,
+    /// Number of earlier runs of the same setup that the requesters remember.
     pub(crate) earlier_runs: u32,
     /// True if claims state no speeds.
     pub(crate) lacks_speeds: bool,
@@ -109,7 +100,7 @@ pub(crate) struct Knowledge {
 struct MeshSim<'a> {
     world: MeshWorld<'a>,
     sessions: Sessions,
-    policies: ProtocolPolicies,
+    settings: &'a Settings,
     machines: SharedCpus,
     simulation: Simulation,
     membership: Membership,
@@ -119,8 +110,6 @@ struct MeshSim<'a> {
     streams: Vec<ClaimStream>,
     free_streams: Vec<u32>,
     owner_active: Vec<bool>,
-    /// True if hosts do not measure their speeds.
-    lacks_speeds: bool,
     tasks: TaskTable<'a>,
     thunks: Vec<Option<Arc<Thunk>>>,
     job_done_at: Vec<SimTime>,
@@ -135,18 +124,11 @@ struct MeshSim<'a> {
 
 /// Simulates the setup until all jobs are done, or until the horizon. Transfers always share links, so
 /// the fields `network` and `data` have no effect. Only an external policy uses `estimates` and `ahead`.
-pub(crate) fn simulate_as(
-    setup: Setup<'_>,
-    policies: ProtocolPolicies,
-    options: &Options,
-    kind: TaskKind,
-    Knowledge { earlier_runs, lacks_speeds }: Knowledge,
-) -> Result<FullOutcome, RunError> {
+pub(crate) fn simulate(setup: Setup<'_>, settings: &Settings) -> Result<Outcome, RunError> {
     let _memory = setup.reserve([200, 60, 1_500, 0])?;
     let mut histories = event_loop::Histories::new();
-    let start = || MeshSim::new(setup, policies, options, kind, lacks_speeds);
-    for _ in 0..earlier_runs {
-        start()?.run(&mut histories)?;
+    for _ in 0..settings.earlier_runs {
+        MeshSim::new(setup, settings)?.run(&mut histories)?;
     }
-    start()?.run(&mut histories)
+    MeshSim::new(setup, settings)?.run(&mut histories)
 }

@@ -158,7 +158,7 @@ impl MeshSim<'_> {
             }
             repeated => (None, repeated.map(|(_, started)| started)),
         };
-        let positions: Vec<usize> = match (self.policies.claims, started) {
+        let positions: Vec<usize> = match (self.settings.claims, started) {
             (ClaimProtocol::Probing(probes), _) => {
                 let thunks: usize = offer.ready.values().map(|count| *count as usize).sum();
                 sample(others, others.min(thunks.saturating_mul(probes as usize)), &mut rng)
@@ -176,7 +176,7 @@ impl MeshSim<'_> {
             self.world.setup.platform.control_latency,
             others as u64,
         );
-        let (messages, sent) = match self.policies.claims {
+        let (messages, sent) = match self.settings.claims {
             ClaimProtocol::Pull => {
                 let hops_max =
                     f64::log2((others + 1).max(2) as f64) / f64::log2(GOSSIP_DEGREE as f64);
@@ -207,9 +207,9 @@ impl MeshSim<'_> {
                 (sent, sent)
             }
         };
-        self.world.totals.messages += messages;
-        self.world.totals.offer_messages += messages;
-        self.world.totals.offers_sent += sent;
+        self.world.totals.summary.messages += messages;
+        self.world.totals.summary.offer_messages += messages;
+        self.world.totals.summary.offers_sent += sent;
     }
 
     /// Delivers an offer to all hosts at once. All of them decide before any decision takes effect,

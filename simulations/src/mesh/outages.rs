@@ -7,38 +7,11 @@ use super::MeshSim;
 use super::event::{MeshEvent, StreamEnd};
 use super::member::SimMember;
 use super::tasks::{MIB, PLATFORM};
-use super::world::MeshWorld;
 use crate::kernel::{Purpose, RandomStream, SimTime};
-use crate::platform::{Availability, HostId, OutageKind};
-use crate::simulation::Setup;
+use crate::platform::{HostId, OutageKind};
 
 /// Standard deviation of the logarithm by which the benchmark of a node misses its speed on the tasks.
 const BENCHMARK_ERROR: f64 = 0.1;
-
-impl MeshWorld<'_> {
-    pub(super) fn start_outages(&mut self) {
-        let Setup { platform, seed, .. } = self.setup;
-        self.availability = Availability::new(platform, &self.hosts, seed, &self.is_home);
-        for host in (0..self.hosts.len() as u32).map(HostId) {
-            self.schedule_outage(host);
-            self.schedule_owner(host);
-        }
-    }
-
-    fn schedule_owner(&mut self, host: HostId) {
-        let events = [true, false].map(|owner_active| MeshEvent::OwnerActive(host, owner_active));
-        let outage =
-            self.availability.schedule(OutageKind::OwnerActive, host, &mut self.queue, events);
-        self.history.add_outage(outage);
-    }
-
-    pub(super) fn schedule_outage(&mut self, host: HostId) {
-        let events = [MeshEvent::HostDown(host), MeshEvent::HostUp(host)];
-        let outage =
-            self.availability.schedule(OutageKind::HostDown, host, &mut self.queue, events);
-        self.history.add_outage(outage);
-    }
-}
 
 impl MeshSim<'_> {
     /// Starts a host with new state machines. Objects on its disk remain.
@@ -46,25 +19,26 @@ impl MeshSim<'_> {
         if self.membership.is_excluded(host) {
             return;
         }
-        let group = self.world.hosts.group(self.world.setup.platform, host);
-        let policies = (self.policies, self.world.is_home[host.index()]);
+        let group = self.world.group(host);
+        let settings = (self.settings, self.world.is_home[host.index()]);
         let mut random =
             RandomStream::new(self.world.setup.seed, Purpose::Policy, u64::from(host.0));
         let seed = random.next_u64();
         let measured = self.world.hosts.speed(host) * libm::exp(BENCHMARK_ERROR * random.normal());
         let me = Capabilities::new(PLATFORM, group.cores, group.memory / MIB);
-        let me = if self.lacks_speeds { me } else { me.with_speed((measured * 1000.0) as u32) };
+        let me =
+            if self.settings.lacks_speeds { me } else { me.with_speed((measured * 1000.0) as u32) };
         let has_volunteers = self.membership.audience.is_some();
         let member = SimMember::new(
             self.world.time(),
             me,
-            policies,
+            settings,
             (seed, group.cores),
             (self.simulation, has_volunteers),
         );
         let (owner_active, inputs) = (
             self.owner_active[host.index()],
-            self.membership.verification_inputs(&self.world, host, self.policies.check_permille),
+            self.membership.verification_inputs(&self.world, host, self.settings.check_permille),
         );
         self.world.members[host.index()] = Some(Box::new(member));
         self.sessions.update_slots(&mut self.world, host, owner_active);
@@ -93,7 +67,7 @@ impl MeshSim<'_> {
             member.set_owner_active(now, owner_active, actions)
         });
         if !owner_active {
-            self.world.schedule_owner(host);
+            self.world.schedule_outage(OutageKind::OwnerActive, host);
         }
     }
 
@@ -107,15 +81,13 @@ impl MeshSim<'_> {
             if let Some(event) = running.event {
                 self.world.queue.cancel(event);
             }
-            let ran = (self.world.queue.now() - running.since).seconds();
-            self.world.totals.busy_core_s += ran;
-            self.world.totals.wasted_core_s += ran;
-            self.world.totals.aborted += 1;
+            self.world.totals.count_lost_time((self.world.queue.now() - running.since).seconds());
+            self.world.totals.summary.aborted += 1;
         }
         let (now, platform) = (self.world.time(), self.world.setup.platform);
         let detected_at = self.world.queue.now() + platform.detection_delay;
         self.world.detected_at[host.index()] = detected_at;
-        for index in member.claimed.into_values() {
+        for &index in member.streams[StreamEnd::Worker as usize].values() {
             let stream = &mut self.streams[index as usize];
             let (home, _, served) = stream.at(StreamEnd::Requester);
             let timeout =

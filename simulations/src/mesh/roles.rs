@@ -86,7 +86,7 @@ impl Membership {
         }
         let seed = RandomStream::of_pair(world.setup.seed, Purpose::Audit, 1, host.0).next_u64();
         let volunteers = Volunteers::new(Standings::default(), check_permille, seed);
-        let cores = world.hosts.group(world.setup.platform, host).cores;
+        let cores = world.group(host).cores;
         vec![lease::Input::Volunteers(Box::new(volunteers)), lease::Input::CheckSlots(cores)]
     }
 
@@ -117,9 +117,9 @@ impl Membership {
 impl MeshSim<'_> {
     pub(super) fn on_verification(&mut self, home: HostId, verification: Verification) {
         match verification {
-            Verification::Doubted(_) => self.world.totals.replicated += 1,
+            Verification::Doubted(_) => self.world.totals.summary.replicated += 1,
             Verification::Dispute(dispute) => {
-                self.world.totals.lies_found += 1;
+                self.world.totals.summary.lies_found += 1;
                 let trial = Trial::new(
                     dispute.expected,
                     dispute.ballot.leased - Time::ZERO,
@@ -144,7 +144,7 @@ impl MeshSim<'_> {
                     hearing.dispute.work,
                     result,
                 );
-                self.drive(hearing.home, |member, now, actions| member.lease(now, input, actions));
+                self.lease(hearing.home, input);
             }
         }
     }
@@ -153,12 +153,9 @@ impl MeshSim<'_> {
         if !self.membership.excluded.insert(host_of(liar)) {
             return;
         }
-        self.world.totals.liars_found += 1;
-        self.world.totals.liars_found_at += self.world.queue.now().seconds();
+        self.world.totals.count_liar(self.world.queue.now());
         for home in self.world.homes.clone() {
-            self.drive(home, |member, now, actions| {
-                member.lease(now, lease::Input::Excluded(liar), actions)
-            });
+            self.lease(home, lease::Input::Excluded(liar));
         }
         self.on_host_down(host_of(liar));
     }
@@ -173,9 +170,7 @@ impl MeshSim<'_> {
         for home in self.world.homes.clone() {
             self.downloads.forget(home, host);
             if self.membership.has_products {
-                self.drive(home, |member, now, actions| {
-                    member.lease(now, lease::Input::Left(peer(host)), actions)
-                });
+                self.lease(home, lease::Input::Left(peer(host)));
             }
         }
     }

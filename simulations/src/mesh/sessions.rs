@@ -76,10 +76,6 @@ impl Sessions {
         }
     }
 
-    pub(super) fn kind(&self) -> TaskKind {
-        self.kind
-    }
-
     pub(super) fn next_step(&mut self) -> Option<(JobId, Step)> {
         self.steps.pop_front()
     }
@@ -198,7 +194,7 @@ impl Session {
     fn new(world: &MeshWorld<'_>, job: JobId, kind: TaskKind) -> Self {
         let graph = world.setup.graph;
         let home = world.setup.home(job);
-        let group = world.hosts.group(world.setup.platform, home);
+        let group = world.group(home);
         let mut tasks = graph.jobs()[job.index()].tasks.clone().map(TaskId);
         // A user whose host is too small passes `--remote-only`.
         let fits = tasks.all(|task| graph.task(task).memory <= group.memory);

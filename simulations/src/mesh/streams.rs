@@ -43,9 +43,7 @@ impl ClaimStream {
 impl MeshSim<'_> {
     pub(super) fn open(&mut self, worker: HostId, stream: StreamId, requester: HostId, open: Open) {
         let Some(member) = self.world.member(requester) else {
-            return self.drive(worker, |member, now, actions| {
-                member.claim(now, claim::Input::Closed(stream), actions);
-            });
+            return self.claim(worker, claim::Input::Closed(stream));
         };
         let served = StreamId(member.next_served);
         member.next_served += 1;
@@ -70,24 +68,25 @@ impl MeshSim<'_> {
             }
         };
         if let Some(member) = self.world.member(worker) {
-            member.claimed.insert(stream, number);
+            member.streams[StreamEnd::Worker as usize].insert(stream, number);
         }
         if let Some(member) = self.world.member(requester) {
-            member.served.insert(served, number);
+            member.streams[StreamEnd::Requester as usize].insert(served, number);
         }
-        if self.policies.claims == ClaimProtocol::Central {
-            self.world.totals.messages += 1;
+        if self.settings.claims == ClaimProtocol::Central {
+            self.world.totals.summary.messages += 1;
             return self.receive(requester, served, StreamEnd::Requester, Message::Opened(open));
         }
-        self.send(Some(number), StreamEnd::Requester, Message::Opened(open));
+        self.send(worker, stream, StreamEnd::Worker, Message::Opened(open));
     }
 
-    pub(super) fn send(&mut self, index: Option<u32>, to: StreamEnd, message: Message) {
-        let Some(index) = index else { return };
+    /// Sends a message from the end of a stream at which a host is.
+    pub(super) fn send(&mut self, host: HostId, stream: StreamId, by: StreamEnd, message: Message) {
+        let Some(index) = self.world.stream(host, by, stream) else { return };
         let now = self.world.time();
         let heartbeats = self.streams[index as usize].heartbeats.as_mut();
-        self.world.totals.messages += 1 + heartbeats.map_or(0, |beats| beats.send(now, to.other()));
-        self.apply_after_cpu_time(MeshEvent::SendMessage(index, to, Box::new(message)));
+        self.world.totals.summary.messages += 1 + heartbeats.map_or(0, |beats| beats.send(now, by));
+        self.apply_after_cpu_time(MeshEvent::SendMessage(index, by.other(), Box::new(message)));
     }
 
     /// Sends a message, unless its sender went down in the meantime.
@@ -103,10 +102,11 @@ impl MeshSim<'_> {
     }
 
     /// Closes an end. The other end receives this after all earlier messages.
-    pub(super) fn close(&mut self, index: Option<u32>, by: StreamEnd) {
-        let Some(index) = index else { return };
+    pub(super) fn close(&mut self, host: HostId, stream: StreamId, by: StreamEnd) {
+        let Some(index) = self.world.stream(host, by, stream) else { return };
         self.streams[index as usize].open[by as usize] = false;
-        self.send(Some(index), by.other(), Message::Closed);
+        self.send(host, stream, by, Message::Closed);
+        self.world.member(host).and_then(|member| member.streams[by as usize].remove(&stream));
         self.count_heartbeats(index, by);
     }
 
@@ -114,7 +114,7 @@ impl MeshSim<'_> {
     pub(super) fn count_heartbeats(&mut self, index: u32, end: StreamEnd) {
         let now = self.world.time();
         let heartbeats = self.streams[index as usize].heartbeats.as_mut();
-        self.world.totals.messages += heartbeats.map_or(0, |beats| beats.close(now, end));
+        self.world.totals.summary.messages += heartbeats.map_or(0, |beats| beats.close(now, end));
     }
 
     pub(super) fn on_message(&mut self, index: u32, end: StreamEnd) {
@@ -143,34 +143,27 @@ impl MeshSim<'_> {
     fn receive(&mut self, host: HostId, stream: StreamId, end: StreamEnd, message: Message) {
         match message {
             Message::Opened(open) => {
-                let worker =
-                    self.world.member(host).and_then(|member| member.served.get(&stream).copied());
-                let Some(index) = worker else { return };
+                let Some(index) = self.world.stream(host, end, stream) else { return };
                 let now = self.world.time();
                 let state = &mut self.streams[index as usize];
                 state.heartbeats.iter_mut().for_each(|beats| beats.open(now, StreamEnd::Requester));
                 let worker = state.worker.0;
                 let input = self.membership.claim_input(&self.world, stream, worker, open);
-                self.drive(host, |member, now, actions| member.lease(now, input, actions));
+                self.lease(host, input);
             }
             Message::FromWorker(message) => {
-                let input = lease::Input::Received(stream, message);
-                self.drive(host, |member, now, actions| member.lease(now, input, actions));
+                self.lease(host, lease::Input::Received(stream, message))
             }
             Message::FromRequester(message) => {
-                let input = claim::Input::Received(stream, message);
-                self.drive(host, |member, now, actions| member.claim(now, input, actions));
+                self.claim(host, claim::Input::Received(stream, message))
             }
-            Message::Closed if end == StreamEnd::Worker => {
-                self.drive(host, |member, now, actions| {
-                    member.claimed.remove(&stream);
-                    member.claim(now, claim::Input::Closed(stream), actions);
-                });
+            Message::Closed => {
+                self.world.member(host).and_then(|it| it.streams[end as usize].remove(&stream));
+                match end {
+                    StreamEnd::Worker => self.claim(host, claim::Input::Closed(stream)),
+                    StreamEnd::Requester => self.lease(host, lease::Input::Closed(stream)),
+                }
             }
-            Message::Closed => self.drive(host, |member, now, actions| {
-                member.served.remove(&stream);
-                member.lease(now, lease::Input::Closed(stream), actions);
-            }),
         }
     }
 }

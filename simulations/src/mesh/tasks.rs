@@ -16,7 +16,7 @@ use mesh_protocol::thunk::{
 use mesh_protocol::time::Span;
 
 use crate::simulation::Setup;
-use crate::workload::{Graph, JobId, ObjectId, ObjectOrigin, TaskId};
+use crate::workload::{Graph, JobId, ObjectId, TaskId};
 
 /// Platform of all simulated hosts.
 pub(super) const PLATFORM: Platform = Platform::X86_64Linux;
@@ -93,10 +93,7 @@ pub(super) fn mib(bytes: u64) -> u64 {
 impl<'a> TaskTable<'a> {
     pub(super) fn new(setup: Setup<'a>, task_kind: TaskKind) -> Self {
         let graph = setup.graph;
-        let is_product =
-            |object: &&ObjectId| matches!(graph.object(**object).origin, ObjectOrigin::Product(_));
-        let tasks = (0..graph.tasks().len() as u32).map(TaskId);
-        let missing = tasks.map(|task| graph.inputs(task).iter().filter(is_product).count() as u32);
+        let missing = graph.task_ids().map(|task| graph.makers(task).count() as u32);
         let executables = (0..graph.classes().len()).map(|class| format!("/class/{class}"));
         let mut table = Self {
             executables: executables.filter_map(|path| path.parse().ok()).collect(),

@@ -2,18 +2,20 @@
 
 use std::collections::BTreeSet;
 
+use mesh_protocol::peer::StreamId;
+use mesh_protocol::sched::lease::Leases;
 use mesh_protocol::time::Time;
 use mesh_protocol::wire::admission::TicketId;
 
-use super::event::MeshEvent;
+use super::event::{MeshEvent, StreamEnd};
 use super::member::{Action, SimMember};
 use super::node_limits::{Limit, static_limits};
 use super::store::Store;
 use crate::kernel::{EventQueue, SimDuration, SimTime};
 use crate::network::Topology;
-use crate::platform::{Availability, CacheState, HostId, Hosts};
-use crate::simulation::{History, Setup, TaskRecord, Totals};
-use crate::workload::{ObjectId, ObjectOrigin, TaskId};
+use crate::platform::{HostGroup, HostId, Hosts, OutageKind};
+use crate::simulation::{Availability, History, Setup, TaskRecord, Totals};
+use crate::workload::{ObjectId, TaskId};
 
 /// State that all parts of the engine act on. It schedules events, and applies none.
 pub(super) struct MeshWorld<'a> {
@@ -37,7 +39,7 @@ pub(super) struct MeshWorld<'a> {
     pub(super) history: History,
     /// Limits of real nodes that the simulation has reached.
     pub(super) limits: BTreeSet<Limit>,
-    pub(super) availability: Availability<'a>,
+    pub(super) availability: Availability<'a, MeshEvent>,
 }
 
 impl<'a> MeshWorld<'a> {
@@ -62,7 +64,7 @@ impl<'a> MeshWorld<'a> {
             totals: Totals::default(),
             history: History::default(),
             limits: static_limits(&setup, homes.len()),
-            availability: Availability::default(),
+            availability: Availability::new(&setup, &is_home, MeshEvent::Host),
             setup,
             hosts,
             is_home,
@@ -71,8 +73,16 @@ impl<'a> MeshWorld<'a> {
         }
     }
 
+    pub(super) fn group(&self, host: HostId) -> &'a HostGroup {
+        self.hosts.group(self.setup.platform, host)
+    }
+
+    pub(super) fn schedule_outage(&mut self, kind: OutageKind, host: HostId) {
+        self.availability.schedule(kind, host, &mut self.queue, &mut self.history);
+    }
+
     pub(super) fn cores(&self, host: HostId) -> u32 {
-        self.hosts.group(self.setup.platform, host).cores
+        self.group(host).cores
     }
 
     pub(super) fn time(&self) -> Time {
@@ -81,6 +91,16 @@ impl<'a> MeshWorld<'a> {
 
     pub(super) fn member(&mut self, host: HostId) -> Option<&mut SimMember> {
         self.members[host.index()].as_deref_mut()
+    }
+
+    /// Returns the lease machine of a requester that is up.
+    pub(super) fn leases(&self, home: HostId) -> Option<&Leases> {
+        self.members[home.index()].as_ref()?.leases()
+    }
+
+    /// Returns the position of the stream that a member knows by this id at one end.
+    pub(super) fn stream(&self, host: HostId, end: StreamEnd, id: StreamId) -> Option<u32> {
+        self.members[host.index()].as_ref()?.streams[end as usize].get(&id).copied()
     }
 
     /// Passes an input to a member and returns the actions that it requests.
@@ -107,11 +127,7 @@ impl<'a> MeshWorld<'a> {
 
     /// Returns the ticket with which a volunteer has joined. The hosts of a group use its tickets in turn.
     pub(super) fn ticket(&self, host: HostId) -> Option<TicketId> {
-        let tickets = self
-            .hosts
-            .group(self.setup.platform, host)
-            .tickets
-            .filter(|_| !self.is_home[host.index()])?;
+        let tickets = self.group(host).tickets.filter(|_| !self.is_home[host.index()])?;
         let number = (self.hosts.group_index(host) as u128) << 32 | u128::from(host.0 % tickets);
         Some(TicketId(number.to_le_bytes()))
     }
@@ -121,14 +137,8 @@ impl<'a> MeshWorld<'a> {
     }
 
     pub(super) fn has_object(&self, host: HostId, object: ObjectId) -> bool {
-        let what = self.setup.graph.object(object);
-        let cache = self.hosts.group(self.setup.platform, host).cache;
-        let is_cached = match what.origin {
-            ObjectOrigin::Source(job) => self.setup.home(job) == host || cache == CacheState::Warm,
-            ObjectOrigin::Common => self.is_home[host.index()] || cache != CacheState::Cold,
-            ObjectOrigin::Product(_) => false,
-        };
-        what.bytes == 0 || is_cached || self.stores[host.index()].contains(object)
+        self.setup.is_cached(&self.hosts, &self.is_home, host, object)
+            || self.stores[host.index()].contains(object)
     }
 
     pub(super) fn can_send(&self, host: HostId, object: ObjectId) -> bool {
@@ -149,17 +159,17 @@ impl<'a> MeshWorld<'a> {
     pub(super) fn store_outputs(&mut self, host: HostId, task: TaskId) {
         let (graph, store) = (self.setup.graph, &mut self.stores[host.index()]);
         graph.outputs(task).for_each(|object| store.insert(graph, object));
-        self.totals.evicted += store.collect(graph);
+        self.totals.summary.evicted_bytes += store.collect(graph);
     }
 
     pub(super) fn count_check_time(&mut self, took: SimDuration) {
         self.totals.busy_core_s += took.seconds();
-        self.totals.checked_core_s += took.seconds();
+        self.totals.summary.checked_core_s += took.seconds();
     }
 
     /// Records the limit if the running tasks of a host exceed its memory.
     pub(super) fn check_memory_sum(&mut self, host: HostId) {
-        let memory = self.hosts.group(self.setup.platform, host).memory;
+        let memory = self.group(host).memory;
         let Some(member) = self.members[host.index()].as_ref().filter(|_| memory < u64::MAX) else {
             return;
         };

@@ -10,18 +10,8 @@ use super::state::Phase;
 use super::transfers::Receiver;
 use super::{LeaseKey, OracleSim, Placement, TransferKey};
 use crate::platform::HostId;
-use crate::simulation::DataModel;
+use crate::simulation::{DataModel, TransferStart};
 use crate::workload::{ObjectId, TaskId};
-
-/// Time at which the inputs of a task begin to travel.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum TransferStart {
-    /// The arrival of the task's lease at its host.
-    #[default]
-    Late,
-    /// As soon as the input exists and the policy has planned the host.
-    Early,
-}
 
 /// Plans of tasks, and the inputs that were sent for them.
 #[derive(Debug, Default)]

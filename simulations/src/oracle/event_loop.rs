@@ -2,7 +2,7 @@
 
 use slab::Slab;
 
-use super::early::{EarlyTransfers, TransferStart};
+use super::early::EarlyTransfers;
 use super::hosts::HostStates;
 use super::lease::Stage;
 use super::replicas::Replicas;
@@ -11,27 +11,24 @@ use super::transfers::Transfers;
 use super::{OracleSim, Placement, Policy, View};
 use crate::kernel::{EventQueue, SimDuration, SimTime};
 use crate::network::Topology;
-use crate::platform::{Availability, CacheState, HostId, Hosts};
+use crate::platform::{HostId, Hosts};
 use crate::simulation::memory::{EVENT_BYTES, Gauge};
 use crate::simulation::{
-    DataModel, FinalState, FullOutcome, History, Remainder, RunError, Setup, TaskRecord, Totals,
+    Availability, DataModel, FinalState, History, HostEvent, Outcome, Remainder, RunError, Setup,
+    TaskRecord, Totals, TransferStart,
 };
 use crate::workload::{JobId, ObjectId, ObjectOrigin, TaskId};
 
 /// Simulates the setup under a policy, until all jobs are done or until the horizon.
-pub(crate) fn simulate_with(
-    setup: Setup<'_>,
-    policy: &mut dyn Policy,
-    start: TransferStart,
-) -> Result<FullOutcome, RunError> {
-    let of_plan = if start == TransferStart::Early { 16 } else { 0 };
+pub(crate) fn simulate(setup: Setup<'_>, policy: &mut dyn Policy) -> Result<Outcome, RunError> {
+    let of_plan = if setup.transfers == TransferStart::Early { 16 } else { 0 };
     let _memory = setup.reserve([
         128 + of_plan + policy.bytes_per_task(),
         100,
         600,
         policy.bytes_per_core(),
     ])?;
-    let (mut sim, mut gauge) = (OracleSim::new(setup, start)?, Gauge::default());
+    let (mut sim, mut gauge) = (OracleSim::new(setup)?, Gauge::default());
     while sim.jobs_left > 0 {
         let Some((now, event)) = sim.queue.pop() else {
             return Err(RunError::Stuck { policy: policy.name(), left: sim.tasks_left });
@@ -115,7 +112,7 @@ fn notify(sim: &mut OracleSim<'_>, policy: &mut dyn Policy) {
 }
 
 impl<'a> OracleSim<'a> {
-    fn new(setup: Setup<'a>, start: TransferStart) -> Result<Self, RunError> {
+    fn new(setup: Setup<'a>) -> Result<Self, RunError> {
         let Setup { graph, platform, .. } = setup;
         let hosts = Hosts::new(platform, setup.seed);
         setup.check_memory()?;
@@ -123,6 +120,7 @@ impl<'a> OracleSim<'a> {
         let exists = graph.objects().iter();
         let exists = exists.map(|o| !matches!(o.origin, ObjectOrigin::Product(_))).collect();
         let edges = if setup.data == DataModel::Edges { graph.objects().len() } else { 0 };
+        let is_home = setup.homes(&hosts);
         let unrevealed = |task| TaskState {
             phase: Phase::Unrevealed,
             missing: graph.makers(task).count() as u32,
@@ -134,15 +132,15 @@ impl<'a> OracleSim<'a> {
             tasks: graph.task_ids().map(unrevealed).collect(),
             estimates: setup.estimates.of(graph, setup.seed),
             host_states: HostStates::new(&setup, &hosts),
-            availability: Availability::default(),
-            is_home: setup.homes(&hosts),
-            home_start: platform.groups[..setup.home].iter().map(|group| group.count).sum(),
+            availability: Availability::new(&setup, &is_home, OracleEvent::Host),
+            is_home,
+            home_start: platform.first_host(setup.home),
             replicas: Replicas::new(graph.objects().len(), hosts.len()),
             exists,
             made_at: vec![HostId(0); edges],
             leases: Slab::default(),
             transfers: Transfers::new(&setup, &topology, hosts.len()),
-            early: EarlyTransfers::new(start, graph.tasks().len()),
+            early: EarlyTransfers::new(setup.transfers, graph.tasks().len()),
             job_left: graph.jobs().iter().map(|job| job.tasks.len() as u32).collect(),
             job_done_at: vec![SimTime::ZERO; graph.jobs().len()],
             jobs_left: graph.jobs().iter().filter(|job| !job.tasks.is_empty()).count() as u64,
@@ -157,29 +155,17 @@ impl<'a> OracleSim<'a> {
             hosts,
             topology,
         };
-        sim.start_outages();
+        sim.availability.start(&mut sim.queue, &mut sim.history);
         if let Some(first) = graph.jobs().first() {
             sim.queue.schedule(first.arrival, OracleEvent::JobArrived(JobId(0)));
         }
         Ok(sim)
     }
 
-    /// Returns the host from which the user of a job submits.
-    pub(super) fn home(&self, job: JobId) -> HostId {
-        self.setup.home(job)
-    }
-
     /// Returns whether a host has an object, so that it need not fetch it.
     pub(super) fn has_object(&self, host: HostId, object: ObjectId) -> bool {
-        let what = self.setup.graph.object(object);
-        let cache = || self.hosts.group(self.setup.platform, host).cache;
-        let is_cached = what.bytes == 0
-            || match what.origin {
-                ObjectOrigin::Source(job) => self.home(job) == host || cache() == CacheState::Warm,
-                ObjectOrigin::Common => self.is_home[host.index()] || cache() != CacheState::Cold,
-                ObjectOrigin::Product(_) => false,
-            };
-        is_cached || self.replicas.is_stored(host, object)
+        self.setup.is_cached(&self.hosts, &self.is_home, host, object)
+            || self.replicas.is_stored(host, object)
     }
 
     pub(super) fn is_ready(&self, task: TaskId) -> bool {
@@ -248,7 +234,7 @@ impl<'a> OracleSim<'a> {
         left
     }
 
-    fn into_outcome(self, left: Option<Remainder>) -> FullOutcome {
+    fn into_outcome(self, left: Option<Remainder>) -> Outcome {
         let state = FinalState {
             setup: &self.setup,
             hosts: &self.hosts,
@@ -271,12 +257,10 @@ impl<'a> OracleSim<'a> {
             OracleEvent::Executed(lease) => self.on_executed(lease),
             OracleEvent::ReceiptReceived(lease) => self.on_receipt(lease),
             OracleEvent::TransferRetry(transfer) => self.on_transfer_retry(transfer),
-            OracleEvent::HostDown(host) => self.on_host_down(host),
-            OracleEvent::OwnerActive(host, owner_active) => {
-                self.on_owner_active(host, owner_active)
-            }
+            OracleEvent::Host(host, HostEvent::Down) => self.on_host_down(host),
+            OracleEvent::Host(host, HostEvent::OwnerActive(is)) => self.on_owner_active(host, is),
             OracleEvent::OutageDetected(host) => self.on_outage_detected(host),
-            OracleEvent::HostUp(host) => self.on_host_up(host),
+            OracleEvent::Host(host, HostEvent::Up) => self.on_host_up(host),
             OracleEvent::PolicyWake => self.on_policy_wake(),
         }
     }

@@ -48,7 +48,7 @@ impl OracleSim<'_> {
         }
         let sources = self.replicas.hosts(object);
         let owner = match self.setup.graph.object(object).origin {
-            ObjectOrigin::Source(job) => Some(self.home(job)),
+            ObjectOrigin::Source(job) => Some(self.setup.home(job)),
             ObjectOrigin::Common => Some(self.home_for(to)),
             ObjectOrigin::Product(_) => None,
         };
@@ -69,7 +69,11 @@ impl OracleSim<'_> {
     fn home_for(&self, to: HostId) -> HostId {
         let count = self.setup.platform.groups[self.setup.home].count;
         let spread = HostId(self.home_start + to.0 % count);
-        if self.is_home[spread.index()] { spread } else { self.home(crate::workload::JobId(0)) }
+        if self.is_home[spread.index()] {
+            spread
+        } else {
+            self.setup.home(crate::workload::JobId(0))
+        }
     }
 
     /// Completes a transfer.
@@ -82,8 +86,8 @@ impl OracleSim<'_> {
             let (to, started, finished) = (transfer.to, transfer.started, self.queue.now());
             self.history.add_transfer(TransferRecord { from, to, bytes, started, finished });
         }
-        self.totals.bytes += bytes;
-        self.totals.transfers += 1;
+        self.totals.summary.bytes_moved += bytes;
+        self.totals.summary.transfers += 1;
         if self.setup.data == DataModel::Objects {
             self.replicas.add(transfer.to, transfer.object);
         }

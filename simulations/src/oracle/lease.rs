@@ -261,7 +261,7 @@ impl OracleSim<'_> {
     /// Sends an output that no task reads to the user's host.
     fn send_result(&mut self, task: TaskId, object: ObjectId) {
         let job = self.setup.graph.task(task).job;
-        let home = self.home(job);
+        let home = self.setup.home(job);
         let is_result = self.setup.graph.consumers(object).is_empty();
         let under_way = self.transfers.is_result_incoming(&self.replicas, home, object);
         if self.setup.data == DataModel::Objects

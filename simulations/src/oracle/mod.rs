@@ -32,8 +32,7 @@ mod state;
 mod transfers;
 mod view;
 
-pub(crate) use early::TransferStart;
-pub(crate) use event_loop::simulate_with;
+pub(crate) use event_loop::simulate;
 pub use policy::{Placement, Policy};
 pub use view::View;
 
@@ -47,8 +46,8 @@ use self::state::{OracleEvent, PolicyUpdates, TaskState};
 use self::transfers::Transfers;
 use crate::kernel::{EventId, EventQueue, SimTime};
 use crate::network::Topology;
-use crate::platform::{Availability, HostId, Hosts};
-use crate::simulation::{History, Setup, TaskRecord, Totals};
+use crate::platform::{HostId, Hosts};
+use crate::simulation::{Availability, History, Setup, TaskRecord, Totals};
 
 /// Positions in the slabs of leases and of transfers.
 type LeaseKey = usize;
@@ -63,7 +62,7 @@ struct OracleSim<'a> {
     tasks: Vec<TaskState>,
     estimates: Vec<f64>,
     host_states: HostStates,
-    availability: Availability<'a>,
+    availability: Availability<'a, OracleEvent>,
     is_home: Vec<bool>,
     home_start: u32,
     replicas: Replicas,

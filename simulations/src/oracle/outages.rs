@@ -4,28 +4,10 @@ use super::lease::Stage;
 use super::replicas::Replica;
 use super::state::{OracleEvent, Phase};
 use super::{LeaseKey, OracleSim};
-use crate::platform::{Availability, HostId, OutageKind};
-use crate::simulation::Setup;
+use crate::platform::{HostId, OutageKind};
 use crate::workload::{ObjectId, ObjectOrigin, TaskId};
 
 impl OracleSim<'_> {
-    /// Schedules the first outage of every host and the first use by its owner.
-    pub(super) fn start_outages(&mut self) {
-        let Setup { platform, seed, .. } = self.setup;
-        self.availability = Availability::new(platform, &self.hosts, seed, &self.is_home);
-        for host in (0..self.hosts.len() as u32).map(HostId) {
-            self.schedule_outage(host);
-            self.schedule_owner(host);
-        }
-    }
-
-    fn schedule_owner(&mut self, host: HostId) {
-        let events = [true, false].map(|owner_active| OracleEvent::OwnerActive(host, owner_active));
-        let outage =
-            self.availability.schedule(OutageKind::OwnerActive, host, &mut self.queue, events);
-        self.history.add_outage(outage);
-    }
-
     /// Updates a host when its owner starts or stops using it.
     pub(super) fn on_owner_active(&mut self, host: HostId, owner_active: bool) {
         self.host_states[host].owner_active = owner_active;
@@ -34,15 +16,13 @@ impl OracleSim<'_> {
             self.updates.owned_hosts.push(host);
             self.changed = true;
         } else {
-            self.schedule_owner(host);
+            self.availability.schedule(
+                OutageKind::OwnerActive,
+                host,
+                &mut self.queue,
+                &mut self.history,
+            );
         }
-    }
-
-    fn schedule_outage(&mut self, host: HostId) {
-        let events = [OracleEvent::HostDown(host), OracleEvent::HostUp(host)];
-        let outage =
-            self.availability.schedule(OutageKind::HostDown, host, &mut self.queue, events);
-        self.history.add_outage(outage);
     }
 
     /// Stops a host's executions and transfers when it goes down.
@@ -77,10 +57,8 @@ impl OracleSim<'_> {
         match lease.stage {
             Stage::Reporting => return,
             Stage::Running => {
-                let ran =
-                    (now - lease.started).seconds() * f64::from(self.setup.graph.cores(lease.task));
-                self.totals.busy_core_s += ran;
-                self.totals.wasted_core_s += ran;
+                let cores = f64::from(self.setup.graph.cores(lease.task));
+                self.totals.count_lost_time((now - lease.started).seconds() * cores);
                 node.cores_free += lease.cores;
             }
             Stage::Preparing => node.queue.retain(|&other| other != key),
@@ -88,7 +66,7 @@ impl OracleSim<'_> {
         if let Some(lease) = self.revoke(key) {
             self.tasks[lease.index()].phase = Phase::Orphaned;
             self.host_states[host].orphans.push(lease);
-            self.totals.aborted += 1;
+            self.totals.summary.aborted += 1;
         }
         self.start_next(holder);
     }
@@ -126,7 +104,7 @@ impl OracleSim<'_> {
         self.host_states[host].up = true;
         self.replicas.host_up(host);
         self.changed |= self.host_states.update(host);
-        self.schedule_outage(host);
+        self.availability.schedule(OutageKind::HostDown, host, &mut self.queue, &mut self.history);
     }
 
     /// Marks an object as lost because no host that is up has a replica; its maker must run again.
@@ -169,7 +147,7 @@ impl OracleSim<'_> {
 
     /// Cancels the transfer of a lost result to its user.
     fn cancel_result(&mut self, maker: TaskId, object: ObjectId) {
-        let home = self.home(self.setup.graph.task(maker).job);
+        let home = self.setup.home(self.setup.graph.task(maker).job);
         if self.transfers.is_result_incoming(&self.replicas, home, object)
             && let Some(Replica::Incoming(key)) = self.replicas.get(home, object)
         {
@@ -196,7 +174,7 @@ impl OracleSim<'_> {
         self.transfers.remove_waiter(&mut self.queue, &mut self.replicas, key, host);
         if let Some(task) = self.revoke(key) {
             self.tasks[task.index()].phase = Phase::Waiting;
-            self.totals.aborted += 1;
+            self.totals.summary.aborted += 1;
         }
     }
 
@@ -204,9 +182,9 @@ impl OracleSim<'_> {
     fn rerun(&mut self, task: TaskId) {
         let graph = self.setup.graph;
         let record = &self.records[task.index()];
-        self.totals.wasted_core_s +=
+        self.totals.summary.wasted_core_s +=
             (record.finished - record.started).seconds() * f64::from(graph.cores(task));
-        self.totals.repeated += 1;
+        self.totals.summary.repeated += 1;
         let missing = graph.inputs(task).iter().filter(|input| !self.exists[input.index()]).count();
         let state = &mut self.tasks[task.index()];
         state.phase = Phase::Waiting;

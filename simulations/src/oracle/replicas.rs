@@ -1,7 +1,6 @@
 //! Replicas of objects on hosts.
 
-use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, Hasher};
+use foldhash::HashMap;
 
 use super::TransferKey;
 use crate::platform::HostId;
@@ -19,7 +18,7 @@ pub(super) struct Replicas {
     /// each lookup in `replicas` misses the processor's cache.
     masks: Vec<u64>,
     /// Only for lookups. Iterating over a hash map would make results depend on its order.
-    replicas: HashMap<u64, Replica, BuildHasherDefault<Mixer>>,
+    replicas: HashMap<u64, Replica>,
 }
 
 /// State of an object's replica on a host.
@@ -116,25 +115,4 @@ fn bit(host: HostId) -> u64 {
 
 fn key(host: HostId, object: ObjectId) -> u64 {
     (u64::from(host.0) << 32) | u64::from(object.0)
-}
-
-/// Fibonacci hashing. The simulator assigns the keys, so nobody can provoke collisions.
-#[derive(Default)]
-pub(super) struct Mixer(u64);
-
-impl Hasher for Mixer {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        for &byte in bytes {
-            self.write_u64(self.0 ^ u64::from(byte));
-        }
-    }
-
-    fn write_u64(&mut self, number: u64) {
-        let product = u128::from(number) * u128::from(0x9E37_79B9_7F4A_7C15_u64);
-        self.0 = (product >> 64) as u64 ^ product as u64;
-    }
 }

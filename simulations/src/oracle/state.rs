@@ -3,6 +3,7 @@
 use super::{LeaseKey, TransferKey};
 use crate::kernel::SimTime;
 use crate::platform::HostId;
+use crate::simulation::HostEvent;
 use crate::workload::{JobId, TaskId};
 
 #[derive(Clone, Copy, Debug)]
@@ -21,14 +22,10 @@ pub(super) enum OracleEvent {
     ReceiptReceived(LeaseKey),
     /// A transfer without a source looks for one again.
     TransferRetry(TransferKey),
-    /// A host goes down.
-    HostDown(HostId),
-    /// The owner of a host starts or stops using it.
-    OwnerActive(HostId, bool),
+    /// The availability of a host changes.
+    Host(HostId, HostEvent),
     /// Other hosts detect the outage.
     OutageDetected(HostId),
-    /// A host comes back.
-    HostUp(HostId),
     /// The policy asked to be called at this time.
     PolicyWake,
 }

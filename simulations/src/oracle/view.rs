@@ -82,7 +82,7 @@ impl<'a> View<'a> {
 
     /// Returns the host from which the user of a task's job submits.
     pub fn home(&self, task: TaskId) -> HostId {
-        self.0.home(self.graph().task(task).job)
+        self.0.setup.home(self.graph().task(task).job)
     }
 
     /// Returns the speed of a host's cores, in seconds of work per second.
@@ -250,7 +250,7 @@ impl<'a> View<'a> {
     /// a typical other host. Rankings use them as the mean over all pairs.
     pub fn typical_link(&self) -> (f64, f64) {
         let sim = self.0;
-        let home = sim.home(crate::workload::JobId(0));
+        let home = sim.setup.home(crate::workload::JobId(0));
         let other = HostId((home.0 + sim.hosts.len() as u32 / 2) % sim.hosts.len() as u32);
         sim.topology.idle_link(&sim.hosts, home, other)
     }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{HostId, Hosts, Platform, Profile};
-use crate::kernel::{Distribution, EventQueue, Purpose, RandomStream, SimDuration, SimTime};
+use super::{HostId, Profile};
+use crate::kernel::{Distribution, RandomStream, SimDuration, SimTime};
 
 /// End of an outage that never ends: later than any horizon.
 pub(super) const NEVER: SimTime = SimTime::from_ns(u64::MAX / 2);
@@ -52,7 +52,7 @@ pub struct OutageTrace {
 
 /// Generator of the outages of one host.
 #[derive(Debug)]
-struct HostOutages<'a> {
+pub(crate) struct HostOutages<'a> {
     churn: &'a Churn,
     rng: RandomStream,
     node: usize,
@@ -81,58 +81,9 @@ pub struct Outage {
     pub finished: SimTime,
 }
 
-/// Outages of all hosts.
-#[derive(Default, Debug)]
-pub(crate) struct Availability<'a> {
-    host_down: Vec<Option<HostOutages<'a>>>,
-    owner_active: Vec<Option<HostOutages<'a>>>,
-}
-
-impl<'a> Availability<'a> {
-    /// Creates the generators. The hosts of users have no outages.
-    pub(crate) fn new(platform: &'a Platform, hosts: &Hosts, seed: u64, is_home: &[bool]) -> Self {
-        let of = |kind| {
-            let (mut within, mut group_before) = (0, None);
-            let of_host = |host: HostId| {
-                let group = hosts.group_index(host);
-                within = if group_before == Some(group) { within + 1 } else { 0 };
-                group_before = Some(group);
-                let group = &platform.groups[group];
-                let (churn, purpose) = match kind {
-                    OutageKind::HostDown => (&group.churn, Purpose::Churn),
-                    OutageKind::OwnerActive => (&group.owner, Purpose::Owner),
-                };
-                let churn = churn.as_ref().filter(|_| !is_home[host.index()]);
-                let rng = RandomStream::new(seed, purpose, u64::from(host.0));
-                churn.map(|churn| HostOutages::new(churn, rng, within))
-            };
-            (0..hosts.len() as u32).map(HostId).map(of_host).collect()
-        };
-        Self { host_down: of(OutageKind::HostDown), owner_active: of(OutageKind::OwnerActive) }
-    }
-
-    /// Schedules the start and the end of a host's next outage, and returns it if there is one.
-    pub(crate) fn schedule<E>(
-        &mut self,
-        kind: OutageKind,
-        host: HostId,
-        queue: &mut EventQueue<E>,
-        [begin, end]: [E; 2],
-    ) -> Option<Outage> {
-        let all = match kind {
-            OutageKind::HostDown => &mut self.host_down,
-            OutageKind::OwnerActive => &mut self.owner_active,
-        };
-        let (started, finished) = all.get_mut(host.index())?.as_mut()?.next(queue.now())?;
-        queue.schedule(started, begin);
-        queue.schedule(finished, end);
-        Some(Outage { host, kind, started, finished })
-    }
-}
-
 impl<'a> HostOutages<'a> {
     /// Creates the generator for host `within` of its group.
-    fn new(churn: &'a Churn, rng: RandomStream, within: u32) -> Self {
+    pub(crate) fn new(churn: &'a Churn, rng: RandomStream, within: u32) -> Self {
         let node = match churn {
             Churn::Random { .. } | Churn::Steady { .. } | Churn::Profile(_) => 0,
             Churn::Trace(outages) => within as usize % outages.nodes.len().max(1),
@@ -142,7 +93,7 @@ impl<'a> HostOutages<'a> {
 
     /// Returns start and end of the next outage of a host that is up at `now`, or `None` if it
     /// stays up.
-    fn next(&mut self, now: SimTime) -> Option<(SimTime, SimTime)> {
+    pub(crate) fn next(&mut self, now: SimTime) -> Option<(SimTime, SimTime)> {
         let after = |up_s, down_s| {
             let gone = now + SimDuration::from_seconds(up_s);
             Some((gone, gone + SimDuration::from_seconds(down_s)))
@@ -166,9 +117,7 @@ impl<'a> HostOutages<'a> {
                 absence
             }
             Churn::Profile(profile) => {
-                let at = |seconds| {
-                    (SimTime::ZERO + SimDuration::from_seconds(seconds)).min(NEVER).max(now)
-                };
+                let at = |seconds| (SimTime::from_seconds(seconds)).min(NEVER).max(now);
                 profile.outage(&mut self.next).map(|(gone, back)| (at(gone), at(back)))
             }
         }

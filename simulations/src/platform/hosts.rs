@@ -4,7 +4,7 @@ use super::{HostGroup, Platform};
 use crate::kernel::{Distribution, Purpose, RandomStream};
 
 /// Number of a host. Hosts are numbered over all groups, in the order of the file.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct HostId(pub u32);
 
 impl HostId {

@@ -13,8 +13,8 @@ mod profile;
 mod read;
 mod simgrid;
 
-pub(crate) use churn::{Availability, down_share};
 pub use churn::{Churn, Outage, OutageKind, OutageTrace};
+pub(crate) use churn::{HostOutages, down_share};
 pub use hosts::{HostId, Hosts};
 pub use link::Link;
 pub use machine::{CpuCosts, SharedMachine};
@@ -45,6 +45,16 @@ pub struct Platform {
 }
 
 impl Platform {
+    /// Returns the number of cores of all hosts.
+    pub fn cores(&self) -> u64 {
+        self.groups.iter().map(|group| u64::from(group.count) * u64::from(group.cores)).sum()
+    }
+
+    /// Returns the number of the first host of the group at this position.
+    pub(crate) fn first_host(&self, group: usize) -> u32 {
+        self.groups[..group].iter().map(|group| group.count).sum()
+    }
+
     /// Returns the name of a host's group, and the host's number in it if the group has several.
     pub fn host_name(&self, host: HostId) -> String {
         let mut number = host.0;

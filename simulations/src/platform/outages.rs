@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::{Churn, OutageTrace, Profile};
 use crate::input::moment::{Readings, UNIX_MAX_S, UNIX_MIN_S, parse_date, start_note};
 use crate::input::{Format, Meter, Notes, SECONDS_MAX, Table};
-use crate::kernel::{SimDuration, SimTime};
+use crate::kernel::SimTime;
 
 const NODE: [&str; 10] = [
     "node",
@@ -269,7 +269,7 @@ fn spans<'a>(
                  all times or none must be dates or Unix times"
             ));
         }
-        let at = |time: f64| SimTime::ZERO + SimDuration::from_seconds((time - origin_s).max(0.0));
+        let at = |time: f64| SimTime::from_seconds((time - origin_s).max(0.0));
         if back < gone {
             return Err(format!("{place}: the outage from {gone} s ends before, at {back} s"));
         } else if back == gone {

@@ -51,7 +51,7 @@ impl Platform {
         let platform = Self {
             groups,
             machines,
-            backbone: section.section("backbone")?.map(|link| read_link(&link)).transpose()?,
+            backbone: section.table("backbone", read_link)?,
             control_latency: span("control", 0.0)?,
             detection_delay: span("detection", 2.0)?,
             simgrid: SimGrid { tcp: Tcp::read(section)?, ..simgrid },
@@ -135,13 +135,9 @@ fn read_group(
         start: section.distribution("start", Unit::Seconds)?.unwrap_or(Distribution::Constant(0.0)),
         access: read_line(section, "access")?.0,
         uplink: read_line(section, "uplink")?.0,
-        churn: section
-            .section("churn")?
-            .map(|it| read_churn(&it, ["up", "down"]))
-            .transpose()?
-            .or_else(|| base.churn.clone()),
-        owner: section.section("owner")?.map(|it| read_churn(&it, ["idle", "busy"])).transpose()?,
-        stragglers: section.section("stragglers")?.map(|s| read_stragglers(&s)).transpose()?,
+        churn: section.table("churn", |it| read_churn(it, ["up", "down"]))?.or(base.churn.clone()),
+        owner: section.table("owner", |it| read_churn(it, ["idle", "busy"]))?,
+        stragglers: section.table("stragglers", read_stragglers)?,
         machine: section
             .text("machine")?
             .map(|name| {
@@ -152,8 +148,8 @@ fn read_group(
                 })
             })
             .transpose()?,
-        liars: section.section("liars")?.map(|liars| read_liars(&liars)).transpose()?,
-        burst: section.section("burst")?.map(|burst| read_burst(&burst)).transpose()?,
+        liars: section.table("liars", read_liars)?,
+        burst: section.table("burst", read_burst)?,
         access_upload: read_line(section, "access")?.1,
         uplink_upload: read_line(section, "uplink")?.1,
         store: section.number("store", Unit::Bytes, 0.0..=f64::MAX)?.map(|bytes| bytes as u64),
@@ -186,9 +182,11 @@ fn read_line(
     parent: &Section<'_>,
     key: &'static str,
 ) -> Result<(Option<Link>, Option<f64>), ConfigError> {
-    let Some(section) = parent.section(key)? else { return Ok((None, None)) };
-    let upload = section.number("upload", Unit::Rate, POSITIVE)?;
-    Ok((Some(read_link(&section)?), upload))
+    let line = parent.table(key, |section| {
+        let upload = section.number("upload", Unit::Rate, POSITIVE)?;
+        Ok((Some(read_link(section)?), upload))
+    })?;
+    Ok(line.unwrap_or_default())
 }
 
 /// Reads the number of tickets of a group of volunteers. By default, each has its own.
@@ -204,12 +202,10 @@ fn read_tickets(section: &Section<'_>) -> Result<Option<u32>, ConfigError> {
 }
 
 fn read_link(section: &Section<'_>) -> Result<Link, ConfigError> {
-    let link = Link {
+    Ok(Link {
         latency_s: section.number("latency", Unit::Seconds, SECONDS)?.unwrap_or(0.0),
         bandwidth: section.number("bandwidth", Unit::Rate, POSITIVE)?.unwrap_or(f64::INFINITY),
-    };
-    section.finish()?;
-    Ok(link)
+    })
 }
 
 fn read_speed(section: &Section<'_>) -> Result<Option<Distribution>, ConfigError> {
@@ -231,7 +227,6 @@ fn read_stragglers(section: &Section<'_>) -> Result<Stragglers, ConfigError> {
         share: section.need("share", share, "a probability from 0 to 1")?,
         slowdown: section.need("slowdown", slowdown, "a number or a distribution")?,
     };
-    section.finish()?;
     if stragglers.slowdown.minimum() < 1.0 {
         section.warn("slowdown", "factors below 1 count as 1");
     }
@@ -241,18 +236,16 @@ fn read_stragglers(section: &Section<'_>) -> Result<Stragglers, ConfigError> {
 fn read_liars(section: &Section<'_>) -> Result<Liars, ConfigError> {
     let share = section.number("share", Unit::Plain, 0.0..=1.0)?;
     let lies = [("bytes", Lie::Bytes), ("result", Lie::Result)];
-    let liars = Liars {
+    Ok(Liars {
         share: section.need("share", share, "a probability from 0 to 1")?,
         lie: section.choice("lie", &lies)?.unwrap_or(Lie::Bytes),
         after: section.integer("after", 0..=1_000_000)?.unwrap_or(0) as u32,
-    };
-    section.finish()?;
-    Ok(liars)
+    })
 }
 
 fn read_burst(section: &Section<'_>) -> Result<OnDemand, ConfigError> {
     let seconds = |key| section.number(key, Unit::Seconds, 1.0..=*SECONDS.end());
-    let burst = OnDemand {
+    Ok(OnDemand {
         cold_start: section
             .distribution("cold_start", Unit::Seconds)?
             .unwrap_or(Distribution::Constant(1.0)),
@@ -260,9 +253,7 @@ fn read_burst(section: &Section<'_>) -> Result<OnDemand, ConfigError> {
         lifetime: SimDuration::from_seconds(seconds("lifetime")?.unwrap_or(900.0)),
         is_priced: section.bool("priced")?.unwrap_or(false),
         budget: seconds("budget")?.map(SimDuration::from_seconds),
-    };
-    section.finish()?;
-    Ok(burst)
+    })
 }
 
 fn read_churn(
@@ -274,7 +265,7 @@ fn read_churn(
     let read = |path: &Path, notes: &mut _| {
         outages::parse(&read_text(path, INPUT_BYTES_MAX)?, origin_s, notes)
     };
-    let churn = if let Some(recorded) = section.load("trace", form, read)? {
+    Ok(if let Some(recorded) = section.load("trace", form, read)? {
         recorded
     } else if section.has("outages") {
         Churn::Trace(Arc::new(read_listed_outages(section)?))
@@ -296,9 +287,7 @@ fn read_churn(
             Some(true) => Churn::Steady { up, down },
             _ => Churn::Random { up, down },
         }
-    };
-    section.finish()?;
-    Ok(churn)
+    })
 }
 
 /// Reads the time of a trace at which the simulation starts, in seconds.
@@ -321,8 +310,7 @@ fn read_listed_outages(section: &Section<'_>) -> Result<OutageTrace, ConfigError
         since =
             outage.number("back", Unit::Seconds, gone..=*SECONDS.end())?.unwrap_or(*SECONDS.end());
         outage.finish()?;
-        let at = |seconds| SimTime::ZERO + SimDuration::from_seconds(seconds);
-        outages.push((at(gone), at(since)));
+        outages.push((SimTime::from_seconds(gone), SimTime::from_seconds(since)));
     }
     Ok(OutageTrace { nodes: vec![outages] })
 }

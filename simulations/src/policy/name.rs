@@ -154,13 +154,9 @@ enum Source<'a, 'b> {
 }
 
 impl PolicyChoice {
-    /// Reads `name` and the keys of that policy. The keys in `taken` belong to another component.
-    pub fn read(section: &Section<'_>, taken: &[&str]) -> Result<Self, ConfigError> {
-        Self::read_among(section, taken, &[])
-    }
-
-    /// Like [`Self::read`], but `name` may also be that of one of the tables `[[policies]]`.
-    pub(crate) fn read_among<'a>(
+    /// Reads `name` and the keys of that policy, which may be one of the tables `[[policies]]` in `own`. The keys in
+    /// `taken` belong to another component.
+    pub(crate) fn read<'a>(
         section: &Section<'a>,
         taken: &[&str],
         own: &[Section<'a>],
@@ -177,8 +173,7 @@ impl PolicyChoice {
             table.finish()?;
             names.push((name, Source::Program(table)));
         }
-        let allowed: Vec<&str> = names.iter().map(|(name, _)| *name).collect();
-        let name = section.need("name", section.choice("name", &names)?, &allowed.join(", "))?;
+        let name = section.need_choice("name", &names)?;
         for (key, owner) in KEYS {
             if section.has(key) && !taken.contains(&key) && section.text("name")? != Some(owner) {
                 let problem = format!("belongs to policy {owner}");

@@ -27,7 +27,7 @@ use super::timeline::Timeline;
 use super::{Placement, Policy};
 use crate::oracle::View;
 use crate::platform::HostId;
-use crate::workload::{ObjectId, ObjectOrigin, TaskId};
+use crate::workload::{ObjectOrigin, TaskId};
 
 /// Estimate of the work after a task.
 #[derive(Debug)]
@@ -141,12 +141,7 @@ impl Plan {
     /// Returns the number of inputs whose makers are not planned. Such a maker may be revealed
     /// later and planned after the task that waits for it.
     fn unplanned(&self, view: &View<'_>, task: TaskId) -> usize {
-        let graph = view.graph();
-        let is_unplanned = |input: &&ObjectId| match graph.object(**input).origin {
-            ObjectOrigin::Product(maker) => self.planned[maker.index()].is_none(),
-            _ => false,
-        };
-        graph.inputs(task).iter().filter(is_unplanned).count()
+        view.graph().makers(task).filter(|maker| self.planned[maker.index()].is_none()).count()
     }
 
     /// Plans the task with the highest rank among those whose makers are all planned, and repeats.

@@ -17,7 +17,7 @@ use super::{Placement, Policy};
 use crate::kernel::{Purpose, RandomStream};
 use crate::oracle::View;
 use crate::platform::HostId;
-use crate::workload::{ObjectOrigin, TaskId};
+use crate::workload::TaskId;
 
 /// Queue for tasks that become ready.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,12 +71,7 @@ impl Stealing {
             return HostId(self.draw(view, view.hosts()) as u32);
         }
         let graph = view.graph();
-        let makers =
-            graph.inputs(task).iter().filter_map(|&input| match graph.object(input).origin {
-                ObjectOrigin::Product(maker) => Some(maker),
-                _ => None,
-            });
-        let before = makers.chain(graph.task(task).revealed_by);
+        let before = graph.makers(task).chain(graph.task(task).revealed_by);
         let last = before.filter_map(|before| self.done[before.index()]).max();
         last.map_or_else(|| view.home(task), |(_, host)| host)
     }

@@ -116,7 +116,7 @@ impl Axis {
             let [first, last] =
                 [self.low, self.high].map(|it| libm::floor(libm::log10(it / size)) as i32);
             let round = (first..=last)
-                .flat_map(|n| steps.iter().map(move |it| it * power_of_ten(n.into()) * size));
+                .flat_map(|n| steps.iter().map(move |it| it * libm::exp10(n.into()) * size));
             ticks.extend(round.filter(|it| {
                 (self.low..=self.high).contains(it) && self.quantity.unit(*it).size == size
             }));
@@ -131,13 +131,9 @@ impl Axis {
 
 /// Returns the smallest 1, 2 or 5 times a power of ten that is not below `step`.
 fn nice(step: f64) -> f64 {
-    let power = power_of_ten(libm::floor(libm::log10(step)));
+    let power = libm::exp10(libm::floor(libm::log10(step)));
     let factor = [1.0, 2.0, 5.0].into_iter().find(|factor| factor * power >= step);
     factor.unwrap_or(10.0) * power
-}
-
-fn power_of_ten(exponent: f64) -> f64 {
-    libm::exp10(exponent)
 }
 
 #[cfg(test)]

@@ -74,7 +74,7 @@ pub(super) fn lanes(records: &[TaskRecord]) -> Vec<u32> {
 impl TaskRecord {
     /// Creates the record of an execution between two times, in seconds.
     pub(super) fn span(host: u32, from: f64, to: f64) -> Self {
-        let at = |seconds| SimTime::ZERO + crate::kernel::SimDuration::from_seconds(seconds);
+        let at = SimTime::from_seconds;
         Self {
             host: crate::platform::HostId(host),
             started: at(from),

@@ -35,12 +35,7 @@ pub struct RunReport<'a> {
 }
 
 impl RunReport<'_> {
-    /// Returns the report as one self-contained HTML page.
-    pub fn html(&self) -> String {
-        self.html_with(&self.figures())
-    }
-
-    /// Like [`Self::html`], for a caller that has the figures already.
+    /// Returns the report with [its figures](Self::figures), as one self-contained HTML page.
     pub fn html_with(&self, figures: &[Figure]) -> String {
         let mut page = Page::new(&self.scenario.title, &answer(self.scenario, self.runs));
         if let Some(cutoff) = &self.outcome.cutoff {
@@ -107,8 +102,6 @@ impl RunReport<'_> {
     }
 
     fn cores(&self, end_s: f64) -> Figure {
-        let groups = &self.scenario.platform.groups;
-        let cores: u64 = groups.iter().map(|g| u64::from(g.count) * u64::from(g.cores)).sum();
         let tasks = self.outcome.records().map(|(task, record)| (record, self.graph.cores(task)));
         let points = busy_cores(tasks, end_s);
         let x = Axis::from_zero(("time", Seconds), [end_s].into_iter());
@@ -117,7 +110,7 @@ impl RunReport<'_> {
         plot.area(&points, COLOURS[0]);
         let caption = format!(
             "The last execution of each task under the first seed, averaged over short periods. The platform has {}.",
-            counted(cores, "core")
+            counted(self.scenario.platform.cores(), "core")
         );
         Figure { name: "cores", title: "Cores in use", caption, svg: plot.finish() }
     }

@@ -35,9 +35,8 @@ impl History {
         self.is_partial |= !push(&mut self.transfers, transfer);
     }
 
-    /// Records the next outage of a host, if it has one.
-    pub(crate) fn add_outage(&mut self, outage: Option<Outage>) {
-        self.is_partial |= outage.is_some_and(|outage| !push(&mut self.outages, outage));
+    pub(super) fn add_outage(&mut self, outage: Outage) {
+        self.is_partial |= !push(&mut self.outages, outage);
     }
 
     /// Removes what follows the end of the simulation: outages are drawn before they begin.

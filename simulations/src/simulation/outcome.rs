@@ -6,7 +6,7 @@ use crate::platform::HostId;
 use crate::workload::TaskId;
 
 /// Times of a task's last execution.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct TaskRecord {
     /// Host that executed it.
     pub host: HostId,
@@ -28,70 +28,33 @@ pub struct TaskRecord {
     pub is_killed: bool,
 }
 
-impl Default for TaskRecord {
-    fn default() -> Self {
-        let zero = SimTime::ZERO;
-        Self {
-            host: HostId(0),
-            attempts: 0,
-            ready: zero,
-            placed: zero,
-            started: zero,
-            finished: zero,
-            received: zero,
-            fetched: 0,
-            is_killed: false,
-        }
-    }
-}
-
 /// Sums over a simulation.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct Totals {
+    /// The metrics that are sums. The others follow from the final state.
+    pub(crate) summary: Summary,
     /// Core-seconds of sandboxes and executions, wasted ones included.
     pub(crate) busy_core_s: f64,
-    /// Wasted core-seconds: executions on hosts that went down, executions whose outputs were lost,
-    /// and second copies.
-    pub(crate) wasted_core_s: f64,
-    pub(crate) bytes: u64,
-    pub(crate) transfers: u64,
-    pub(crate) departures: u64,
-    /// Leases that ended without a receipt.
-    pub(crate) aborted: u64,
-    /// Tasks that ran again after they were done.
-    pub(crate) repeated: u64,
-    /// Second copies of tasks.
-    pub(crate) speculated: u64,
-    /// Messages of the protocol.
-    pub(crate) messages: u64,
-    /// Messages that carried an offer.
-    pub(crate) offer_messages: u64,
-    /// Offers that their requester sent itself.
-    pub(crate) offers_sent: u64,
-    /// Receipts that were found to be false.
-    pub(crate) lies_found: u64,
-    /// Tasks with an undetected false result.
-    pub(crate) false_results: u64,
-    /// Results that their requester executed again before accepting them.
-    pub(crate) checks: u64,
-    /// Core-seconds of these checks.
-    pub(crate) checked_core_s: f64,
-    /// Core-seconds of the hosts of a burst.
-    pub(crate) burst_core_s: f64,
-    /// Workers that a requester revoked.
-    pub(crate) liars_found: u64,
-    /// Sum of the times of these revocations, in seconds.
+    /// Sum of the times at which requesters revoked workers, in seconds.
     pub(crate) liars_found_at: f64,
-    /// Bytes that hosts removed from their stores.
-    pub(crate) evicted: u64,
-    /// Results of volunteers that got another run.
-    pub(crate) replicated: u64,
 }
 
 impl Totals {
+    /// Counts the core-seconds of an execution that an outage has ended.
+    pub(crate) fn count_lost_time(&mut self, core_s: f64) {
+        self.busy_core_s += core_s;
+        self.summary.wasted_core_s += core_s;
+    }
+
+    /// Counts a worker that a requester revokes now.
+    pub(crate) fn count_liar(&mut self, now: SimTime) {
+        self.summary.liars_found += 1;
+        self.liars_found_at += now.seconds();
+    }
+
     /// Counts a host that goes down now. A host that is down from the start has not departed.
     pub(crate) fn count_departure(&mut self, now: SimTime) {
-        self.departures += u64::from(now > SimTime::ZERO);
+        self.summary.departures += u64::from(now > SimTime::ZERO);
     }
 }
 
@@ -130,7 +93,8 @@ pub struct Summary {
     pub offer_messages: u64,
     /// Number of offer messages that a requester sent itself. Other hosts forwarded the rest.
     pub offers_sent: u64,
-    /// Wasted core-seconds.
+    /// Wasted core-seconds: executions on hosts that went down, executions whose outputs were lost,
+    /// and second copies.
     pub wasted_core_s: f64,
     /// Number of receipts that were found to be false; 0 in the oracle.
     pub lies_found: u64,
@@ -240,11 +204,7 @@ pub struct Outcome {
     pub warnings: Vec<String>,
     /// Transfers and outages.
     pub history: History,
-}
-
-/// Output of an engine.
-pub(crate) struct FullOutcome {
-    pub(crate) outcome: Outcome,
+    /// Results of each user in each workload, in this order.
     pub(crate) users: Vec<UserSummary>,
 }
 

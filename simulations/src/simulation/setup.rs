@@ -4,8 +4,8 @@ use super::memory::Reservation;
 use super::{Estimates, RunError};
 use crate::kernel::{Purpose, RandomStream, SimDuration, SimTime};
 use crate::network;
-use crate::platform::{HostId, Hosts, Platform};
-use crate::workload::{Graph, JobId, TaskId};
+use crate::platform::{CacheState, HostId, Hosts, Platform};
+use crate::workload::{Graph, JobId, ObjectId, ObjectOrigin, TaskId};
 
 /// Input of a simulation.
 #[derive(Clone, Copy, Debug)]
@@ -22,6 +22,8 @@ pub struct Setup<'a> {
     pub estimates: Estimates,
     /// Number of leases that a host accepts beyond its cores, so that fetching overlaps execution.
     pub ahead: u32,
+    /// Time at which the inputs of a task begin to travel.
+    pub transfers: TransferStart,
     /// Position of the host group from which users submit. User n submits from host n of the group,
     /// modulo the number of its hosts.
     pub home: usize,
@@ -34,9 +36,8 @@ pub struct Setup<'a> {
 impl Setup<'_> {
     /// Returns the host from which the user of a job submits.
     pub(crate) fn home(&self, job: JobId) -> HostId {
-        let groups = &self.platform.groups;
-        let first: u32 = groups[..self.home].iter().map(|group| group.count).sum();
-        HostId(first + self.graph.jobs()[job.index()].user % groups[self.home].count)
+        let count = self.platform.groups[self.home].count;
+        HostId(self.platform.first_host(self.home) + self.graph.jobs()[job.index()].user % count)
     }
 
     /// Returns for each host whether a user submits from it. The users of batch jobs have no host.
@@ -46,6 +47,24 @@ impl Setup<'_> {
             is_home[self.home(job).index()] = !self.graph.is_batch();
         }
         is_home
+    }
+
+    /// Returns whether a host has an object from the start. `is_home` is the result of [`Self::homes`].
+    pub(crate) fn is_cached(
+        &self,
+        hosts: &Hosts,
+        is_home: &[bool],
+        host: HostId,
+        object: ObjectId,
+    ) -> bool {
+        let what = self.graph.object(object);
+        let cache = || hosts.group(self.platform, host).cache;
+        what.bytes == 0
+            || match what.origin {
+                ObjectOrigin::Source(job) => self.home(job) == host || cache() == CacheState::Warm,
+                ObjectOrigin::Common => is_home[host.index()] || cache() != CacheState::Cold,
+                ObjectOrigin::Product(_) => false,
+            }
     }
 
     /// Returns the arrival of the first job.
@@ -115,4 +134,14 @@ pub enum DataModel {
     /// sources, and results are not sent to the user. This model moves many times the bytes; it is only
     /// for comparison with simulators that model data as edges of the graph.
     Edges,
+}
+
+/// Time at which the inputs of a task begin to travel.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum TransferStart {
+    /// The arrival of the task's lease at its host.
+    #[default]
+    Late,
+    /// As soon as the input exists and the policy has planned the host.
+    Early,
 }

@@ -1,7 +1,7 @@
 //! Workloads: `[workload]` of a scenario becomes a [`Graph`].
 //!
 //! A workload is read once ([`Workload::read`]) and built for each seed ([`Workload::build`]). It
-//! consists of one job, or of many that arrive over time ([`Arrivals`]). A *mix* has several
+//! consists of one job, or of many that arrive over time (`[workload.arrivals]`). A *mix* has several
 //! parts, each with its own kind of jobs, arrivals and users. Data are content-addressed
 //! objects: a host fetches the common input of two tasks once.
 //!
@@ -21,13 +21,12 @@ use crate::config::{ConfigError, Section};
 use crate::kernel::{Purpose, RandomStream};
 use crate::limits::{TASKS_MAX, WORKLOADS_MAX};
 
-pub use arrivals::Arrivals;
 pub use graph::{Builder, Graph, Job, JobId, Object, ObjectId, ObjectOrigin, Spec, Task, TaskId};
 pub use recording::Recording;
 pub use trace::{RecordedBuild, RecordedMember, RecordedMesh, Trace};
 pub use workflow::Workflow;
 
-use arrivals::Timetable;
+use arrivals::Arrivals;
 use generate::{Bag, Fan, Fibonacci, Make, Video};
 use graph::Demand;
 use jobs::Jobs;
@@ -43,7 +42,7 @@ pub struct Workload {
 struct Part {
     name: String,
     kind: Kind,
-    timetable: Timetable,
+    arrivals: Arrivals,
 }
 
 #[derive(Debug)]
@@ -68,29 +67,18 @@ enum Kind {
 )]
 pub struct TooLarge;
 
-#[derive(Clone, Copy)]
-enum Name {
-    Bag,
-    Fan,
-    Fibonacci,
-    Make,
-    Video,
-    Recording,
-    Trace,
-    Workflow,
-    Jobs,
-}
+type Reader = fn(&Section<'_>) -> Result<Kind, ConfigError>;
 
-const NAMES: [(&str, Name); 9] = [
-    ("bag", Name::Bag),
-    ("fan", Name::Fan),
-    ("fibonacci", Name::Fibonacci),
-    ("make", Name::Make),
-    ("video", Name::Video),
-    ("recording", Name::Recording),
-    ("trace", Name::Trace),
-    ("workflow", Name::Workflow),
-    ("jobs", Name::Jobs),
+const READERS: [(&str, Reader); 9] = [
+    ("bag", |section| Bag::read(section).map(Kind::Bag)),
+    ("fan", |section| Fan::read(section).map(Kind::Fan)),
+    ("fibonacci", |section| Fibonacci::read(section).map(Kind::Fibonacci)),
+    ("make", |section| Make::read(section).map(Kind::Make)),
+    ("video", |section| Video::read(section).map(Kind::Video)),
+    ("recording", |section| Recording::read(section).map(Kind::Recording)),
+    ("trace", |section| Trace::read(section).map(Kind::Trace)),
+    ("workflow", |section| Workflow::read(section).map(Kind::Workflow)),
+    ("jobs", |section| Jobs::read(section).map(Kind::Jobs)),
 ];
 
 impl Workload {
@@ -112,7 +100,7 @@ impl Workload {
         }
         let mut parts = Vec::<Part>::new();
         for section in &sections {
-            let next_user = parts.iter().map(|it| it.timetable.next_user()).max();
+            let next_user = parts.iter().map(|it| it.arrivals.next_user()).max();
             let part = Part::read(section, next_user.unwrap_or(0))?;
             if matches!(part.kind, Kind::Jobs(_)) && sections.len() > 1 {
                 return Err(section.wrong("kind", "batch jobs cannot be mixed", "another kind"));
@@ -149,7 +137,7 @@ impl Workload {
         }
         let mut jobs = Vec::new();
         for (at, part) in (0..).zip(&self.parts) {
-            let drawn = (0..).zip(part.timetable.draw(seed, at));
+            let drawn = (0..).zip(part.arrivals.draw(seed, at));
             jobs.extend(drawn.map(|(number, (arrival, user))| (arrival, at, number, user)));
         }
         jobs.sort_unstable();
@@ -170,27 +158,15 @@ impl Workload {
 
 impl Part {
     fn read(section: &Section<'_>, next_user: u32) -> Result<Self, ConfigError> {
-        let name = section.choice("kind", &NAMES)?;
-        let names = NAMES.map(|(name, _)| name).join(", ");
-        let kind = match section.need("kind", name, &names)? {
-            Name::Bag => Kind::Bag(Bag::read(section)?),
-            Name::Fan => Kind::Fan(Fan::read(section)?),
-            Name::Fibonacci => Kind::Fibonacci(Fibonacci::read(section)?),
-            Name::Make => Kind::Make(Make::read(section)?),
-            Name::Video => Kind::Video(Video::read(section)?),
-            Name::Recording => Kind::Recording(Recording::read(section)?),
-            Name::Trace => Kind::Trace(Trace::read(section)?),
-            Name::Workflow => Kind::Workflow(Workflow::read(section)?),
-            Name::Jobs => Kind::Jobs(Jobs::read(section)?),
-        };
-        let timetable = Timetable::read(section, next_user)?;
+        let kind = section.need_choice("kind", &READERS)?(section)?;
+        let arrivals = Arrivals::read(section, next_user)?;
         let name = section.text("name")?.or(section.text("kind")?).unwrap_or_default().to_owned();
         section.finish()?;
-        Ok(Self { name, kind, timetable })
+        Ok(Self { name, kind, arrivals })
     }
 
     fn jobs(&self) -> usize {
-        self.timetable.arrivals.count as usize
+        self.arrivals.count as usize
     }
 
     /// Returns a lower bound on the number of its tasks.
@@ -341,7 +317,7 @@ mod tests {
             NEW.replace("VERSION", "1.6"),
         ];
         for text in texts {
-            let workflow = Workflow::parse(&text).unwrap();
+            let workflow = Workflow::parse(&text, &mut Default::default()).unwrap();
             let mut builder = Builder::default();
             workflow.generate(&mut builder);
             let graph = builder.finish().unwrap();
@@ -362,7 +338,7 @@ mod tests {
 
     #[test]
     fn invalid_workflows_are_rejected() {
-        let error = |text: String| Workflow::parse(&text).unwrap_err();
+        let error = |text: String| Workflow::parse(&text, &mut Default::default()).unwrap_err();
         assert!(error(NEW.replace("VERSION", "2.0")).contains("supported: 1.0 to 1.6"));
         let known = NEW.replace("VERSION", "1.5");
         assert!(error(known.replace("[\"a_1\"]", "[\"c_3\"]")).contains("cycle"));

@@ -38,8 +38,9 @@ fn sweep(settings: &[&str], directory: &Path, threads: usize) -> (Progress, Stri
     let grid = grid(&["platform.hosts.0.count=2,4", "policy.name=fifo,lifo,critical-path"]);
     let sweep = Sweep::new(&document(settings), &grid, &[1, 2]).unwrap();
     let pool = rayon::ThreadPoolBuilder::new().num_threads(threads).build().unwrap();
-    let progress = pool.install(|| sweep.run(directory)).unwrap();
-    (progress, fs::read_to_string(directory.join("summary.csv")).unwrap())
+    let result = pool.install(|| sweep.simulate(directory)).unwrap();
+    assert!(result.errors.is_empty(), "{:?}", result.errors);
+    (result.progress, fs::read_to_string(directory.join("summary.csv")).unwrap())
 }
 
 #[test]
@@ -212,8 +213,8 @@ fn a_report_is_complete_escaped_and_reproducible() {
         graph: &graph,
         outcome: &outcome,
     };
-    let page = report.html();
-    assert_eq!(page, report.html());
+    let page = report.html_with(&report.figures());
+    assert_eq!(page, report.html_with(&report.figures()));
     for hostile in ["<script", "<b>", "<i>", "http:", "https:"] {
         let found = page.replace("http://www.w3.org/2000/svg", "").contains(hostile);
         assert!(!found, "{hostile} in {page}");
@@ -233,7 +234,7 @@ fn a_report_of_many_tasks_is_limited_and_says_so() {
     let (graph, outcome) = (scenario.workload.build(1).unwrap(), scenario.run(1).unwrap());
     let (document, scenario, runs) = (&document, &scenario, runs.as_slice());
     let report = RunReport { document, scenario, runs, graph: &graph, outcome: &outcome };
-    let page = report.html();
+    let page = report.html_with(&report.figures());
     assert!(page.len() < 1_500_000, "{}", page.len());
     assert!(page.contains(" of 50000 tasks: the first "), "it says what it omits");
 }
@@ -243,7 +244,8 @@ fn the_report_of_a_sweep_has_its_plots() {
     let directory = tempfile::tempdir().unwrap();
     let (_, table) = sweep(&[], directory.path(), 2);
     let scenario = Scenario::read(&document(&[])).unwrap();
-    let page = SweepReport::read(table.as_bytes(), 2).unwrap().html(&document(&[]), &scenario);
+    let report = SweepReport::read(table.as_bytes(), 2).unwrap();
+    let page = report.html_with(&document(&[]), &scenario, &report.figures(&scenario));
     assert!(page.contains("6 combinations, 2 seeds each"));
     // Makespan, ratio and utilisation: one curve per policy, one point per number of hosts.
     assert_eq!(page.matches("<svg").count(), 3);

@@ -8,15 +8,15 @@ use mesh_protocol::sched::speculation::SpeculationName;
 
 use self::warnings::{ignored_by_edges, unsteady_starts, unused_settings};
 use crate::config::{ConfigError, Document, Section, Unit};
-use crate::kernel::{SimDuration, SimTime};
+use crate::kernel::SimTime;
 use crate::limits::AHEAD_MAX;
-use crate::mesh::{self, ClaimProtocol, Options, ProtocolPolicies, TaskKind};
+use crate::mesh::{self, ClaimProtocol, TaskKind};
 use crate::network::Model;
-use crate::oracle::{self, TransferStart};
+use crate::oracle;
 use crate::platform::{HostGroup, Platform};
 use crate::policy::{PROBES_MAX, Policy, PolicyChoice};
 use crate::provenance::{self, InputFile};
-use crate::simulation::{DataModel, Estimates, FullOutcome, Outcome, RunError, Setup};
+use crate::simulation::{DataModel, Estimates, Outcome, RunError, Setup, TransferStart};
 use crate::workload::{Graph, TooLarge, Workload};
 
 /// Validated scenario file.
@@ -38,10 +38,8 @@ pub struct Scenario {
     pub warnings: Vec<String>,
     /// Files that the scenario names, directly or through other files.
     pub inputs: Vec<InputFile>,
-    /// Policies of the mesh engine; `None` selects the oracle engine.
-    protocol: Option<(ProtocolPolicies, Options)>,
-    task_kind: TaskKind,
-    knowledge: mesh::Knowledge,
+    /// Settings of the mesh engine; `None` selects the oracle engine.
+    protocol: Option<mesh::Settings>,
     estimates: Estimates,
     network: Model,
     data: DataModel,
@@ -91,9 +89,19 @@ impl Scenario {
             Platform::read(&root.need("platform", platform, "a table [platform]")?)?;
         let mut workload = Workload::read_key(&root)?;
         workload.fit(&mut platform, is_protocol, &root)?;
-        let (policy, ways, estimates, ahead, transfers) =
-            read_policy(&root, is_protocol, &workload)?;
-        let protocol = is_protocol.then(|| read_protocol(&root, &policy, ways)).transpose()?;
+        let section = root.need("policy", root.section("policy")?, "a table [policy]")?;
+        let mut settings = read_protocol_keys(&section, is_protocol)?;
+        let is_probing = matches!(settings.claims, ClaimProtocol::Probing(_));
+        let taken: &[&str] = if is_probing { &["probes"] } else { &[] };
+        let policy = PolicyChoice::read(&section, taken, &root.sections("policies")?)?;
+        let estimates = read_estimates(&section, &workload)?;
+        let ahead = section.integer("ahead", 0..=AHEAD_MAX)?.unwrap_or(0) as u32;
+        let starts = [("late", TransferStart::Late), ("early", TransferStart::Early)];
+        let transfers = section.choice("transfers", &starts)?.unwrap_or_default();
+        section.finish()?;
+        if is_protocol {
+            read_node_policies(&root, &policy, &mut settings)?;
+        }
         let horizon = root.number("horizon", Unit::Seconds, 1.0..=1e9)?;
         let horizon = horizon.unwrap_or(workload.recorded_s() + HORIZON_S);
         if let PolicyChoice::External(invocation) = &policy {
@@ -105,22 +113,15 @@ impl Scenario {
             title: root.need("title", title, "one line of text")?.to_owned(),
             about: root.text("about")?.unwrap_or_default().trim().to_owned(),
             seeds: root.integer("seeds", 1..=100_000)?.unwrap_or(10) as u32,
-            task_kind: read_task_kind(&root, is_protocol)?,
-            knowledge: mesh::Knowledge {
-                earlier_runs: root.integer("history", 0..=HISTORY_MAX)?.unwrap_or(0) as u32,
-                lacks_speeds: root
-                    .choice("speeds", &[("claimed", false), ("learned", true)])?
-                    .unwrap_or(false),
-            },
+            protocol: read_requesters(&root, is_protocol, settings)?,
             policy,
-            protocol,
             estimates,
             network,
             data: root.choice("data", &data)?.unwrap_or(DataModel::Objects),
             ahead,
             transfers,
             home: read_home(&root, &platform)?,
-            horizon: SimTime::ZERO + SimDuration::from_seconds(horizon),
+            horizon: SimTime::from_seconds(horizon),
             platform,
             workload,
         };
@@ -131,8 +132,6 @@ impl Scenario {
         }
         let any = |is_set: fn(&HostGroup) -> bool| scenario.platform.groups.iter().any(is_set);
         let of_protocol = [
-            ("requesters have a history", scenario.knowledge.earlier_runs > 0),
-            ("speeds are learned", scenario.knowledge.lacks_speeds),
             ("hosts have liars", any(|group| group.liars.is_some())),
             ("hosts are a burst", any(|group| group.burst.is_some())),
             ("hosts have a store with a quota", any(|group| group.store.is_some())),
@@ -140,8 +139,7 @@ impl Scenario {
             ("the platform has machines", !scenario.platform.machines.is_empty()),
         ];
         if let Some((what, _)) = of_protocol.iter().find(|(_, is_set)| *is_set && !is_protocol) {
-            let problem = format!("{what}, which only the protocol simulates");
-            return Err(root.wrong("fidelity", problem, "protocol"));
+            return Err(needs_protocol(&root, what));
         }
         let bursts = scenario.platform.groups.iter().filter(|group| group.burst.is_some()).count();
         if bursts > 1 || scenario.platform.groups[scenario.home].burst.is_some() {
@@ -152,9 +150,7 @@ impl Scenario {
             ));
         }
         root.finish()?;
-        if let Some(policy) = root.section("policy")? {
-            scenario.warnings.extend(unused_settings(&scenario, &policy));
-        }
+        scenario.warnings.extend(unused_settings(&scenario, &section));
         scenario.warnings.extend(unsteady_starts(&scenario));
         Ok(scenario)
     }
@@ -166,22 +162,16 @@ impl Scenario {
 
     /// Simulates the scenario under a seed, until all jobs are done or until the horizon.
     pub fn simulate(&self, seed: u64) -> Result<Outcome, SimulationError> {
-        Ok(self.simulate_fully(seed)?.outcome)
-    }
-
-    pub(super) fn simulate_fully(&self, seed: u64) -> Result<FullOutcome, SimulationError> {
         let graph = self.workload.build(seed)?;
         let setup = self.setup(&graph, seed);
-        let mut full = match &self.protocol {
-            Some((policies, options)) => {
-                mesh::simulate_as(setup, *policies, options, self.task_kind, self.knowledge)?
-            }
-            None => oracle::simulate_with(setup, self.policy.make().as_mut(), self.transfers)?,
+        let mut outcome = match &self.protocol {
+            Some(settings) => mesh::simulate(setup, settings)?,
+            None => oracle::simulate(setup, self.policy.make().as_mut())?,
         };
-        full.outcome
+        outcome
             .warnings
             .extend((self.data == DataModel::Edges).then(|| ignored_by_edges(&graph)).flatten());
-        Ok(full)
+        Ok(outcome)
     }
 
     /// Simulates the scenario under a seed with another policy.
@@ -196,9 +186,7 @@ impl Scenario {
         seed: u64,
         policy: &mut dyn Policy,
     ) -> Result<Outcome, RunError> {
-        oracle::simulate_with(self.setup(graph, seed), policy, self.transfers)?
-            .outcome
-            .before(self.horizon)
+        oracle::simulate(self.setup(graph, seed), policy)?.before(self.horizon)
     }
 
     fn setup<'a>(&'a self, graph: &'a Graph, seed: u64) -> Setup<'a> {
@@ -209,6 +197,7 @@ impl Scenario {
             data: self.data,
             estimates: self.estimates,
             ahead: self.ahead,
+            transfers: self.transfers,
             home: self.home,
             horizon: self.horizon,
             seed,
@@ -216,33 +205,28 @@ impl Scenario {
     }
 }
 
-/// Keys of `[policy]` that only the protocol has.
-struct ProtocolKeys {
-    claims: ClaimProtocol,
-    check_permille: u32,
-    confirms_all: bool,
+/// Reads the keys of `[policy]` that only the protocol has.
+fn read_protocol_keys(
+    section: &Section<'_>,
+    is_protocol: bool,
+) -> Result<mesh::Settings, ConfigError> {
+    let mut claims = section.choice("claims", &ClaimProtocol::ALL)?.unwrap_or_default();
+    if let ClaimProtocol::Probing(probes) = &mut claims {
+        *probes = section.integer("probes", 1..=PROBES_MAX)?.map_or(*probes, |it| it as u32);
+    }
+    let check_percent = section.number("check", Unit::Plain, 0.0..=100.0)?.unwrap_or(0.0);
+    let check_permille = (check_percent * 10.0).round() as u32;
+    let confirms_all = section.bool("confirm")?.unwrap_or(false);
+    let misplaced = |key: &&'static str| section.has(key) && !is_protocol;
+    if let Some(key) = ["claims", "check", "confirm"].into_iter().find(misplaced) {
+        let allowed = "only with fidelity = \"protocol\"";
+        return Err(section.wrong(key, "without the protocol", allowed));
+    }
+    Ok(mesh::Settings { claims, check_permille, confirms_all, ..Default::default() })
 }
 
-fn read_policy(
-    root: &Section<'_>,
-    is_protocol: bool,
-    workload: &Workload,
-) -> Result<(PolicyChoice, ProtocolKeys, Estimates, u32, TransferStart), ConfigError> {
-    let section = root.section("policy")?;
-    let section = root.need("policy", section, "a table [policy]")?;
-    let claims = read_claims(&section, is_protocol)?;
-    let check_permille = read_check(&section, is_protocol)?;
-    let confirms_all = section.bool("confirm")?;
-    if confirms_all.is_some() && !is_protocol {
-        return Err(section.wrong(
-            "confirm",
-            "without the protocol",
-            "only with fidelity = \"protocol\"",
-        ));
-    }
-    let probing: &[&str] =
-        if matches!(claims, ClaimProtocol::Probing(_)) { &["probes"] } else { &[] };
-    let name = PolicyChoice::read_among(&section, probing, &root.sections("policies")?)?;
+/// Reads the accuracy of the run times that the policy knows.
+fn read_estimates(section: &Section<'_>, workload: &Workload) -> Result<Estimates, ConfigError> {
     let kinds = [
         ("exact", Estimates::Exact),
         ("noisy", Estimates::Noisy(0.5)),
@@ -259,85 +243,31 @@ fn read_policy(
             "another kind of estimates",
         ));
     }
-    let cv = section.number("cv", Unit::Plain, 0.0..=100.0)?;
-    let estimates = match (estimates, cv) {
-        (Estimates::Noisy(_), Some(cv)) => Estimates::Noisy(cv),
-        (Estimates::Noisy(_), None) => {
-            return Err(section.wrong(
-                "cv",
-                "missing",
-                "the coefficient of variation of the noise, as a number",
-            ));
+    match (estimates, section.number("cv", Unit::Plain, 0.0..=100.0)?) {
+        (Estimates::Noisy(_), cv) => {
+            let allowed = "the coefficient of variation of the noise, as a number";
+            section.need("cv", cv, allowed).map(Estimates::Noisy)
         }
-        (other, None) => other,
+        (other, None) => Ok(other),
         (_, Some(_)) => {
-            return Err(section.wrong(
-                "cv",
-                "estimates have no noise",
-                "only with estimates = \"noisy\"",
-            ));
+            Err(section.wrong("cv", "estimates have no noise", "only with estimates = \"noisy\""))
         }
-    };
-    let ahead = section.integer("ahead", 0..=AHEAD_MAX)?.unwrap_or(0) as u32;
-    let starts = [("late", TransferStart::Late), ("early", TransferStart::Early)];
-    let transfers = section.choice("transfers", &starts)?.unwrap_or_default();
-    section.finish()?;
-    Ok((
-        name,
-        ProtocolKeys { claims, check_permille, confirms_all: confirms_all.unwrap_or(false) },
-        estimates,
-        ahead,
-        transfers,
-    ))
-}
-
-/// Reads whether the tasks are thunks or commands.
-fn read_task_kind(root: &Section<'_>, is_protocol: bool) -> Result<TaskKind, ConfigError> {
-    let kinds = [("thunks", TaskKind::Thunks), ("commands", TaskKind::Commands)];
-    let kind = root.choice("run_as", &kinds)?.unwrap_or_default();
-    if kind == TaskKind::Commands && !is_protocol {
-        let problem = "commands need fidelity = \"protocol\"";
-        return Err(root.wrong("run_as", problem, "thunks"));
     }
-    Ok(kind)
 }
 
-/// Reads the claim protocol.
-fn read_claims(section: &Section<'_>, is_protocol: bool) -> Result<ClaimProtocol, ConfigError> {
-    let claims = section.choice("claims", &ClaimProtocol::ALL)?;
-    if claims.is_some() && !is_protocol {
-        let problem = "without the protocol";
-        return Err(section.wrong("claims", problem, "only with fidelity = \"protocol\""));
-    }
-    Ok(match claims.unwrap_or_default() {
-        ClaimProtocol::Probing(default) => {
-            let probes = section.integer("probes", 1..=PROBES_MAX)?;
-            ClaimProtocol::Probing(probes.map_or(default, |probes| probes as u32))
-        }
-        other => other,
-    })
-}
-
-/// Reads the share of the results of proven workers to check, in thousandths.
-fn read_check(section: &Section<'_>, is_protocol: bool) -> Result<u32, ConfigError> {
-    let percent = section.number("check", Unit::Plain, 0.0..=100.0)?;
-    if percent.is_some() && !is_protocol {
-        let problem = "without the protocol";
-        return Err(section.wrong("check", problem, "only with fidelity = \"protocol\""));
-    }
-    Ok((percent.unwrap_or(0.0) * 10.0).round() as u32)
-}
-
-/// Reads the policies of the mesh engine. Their placement policy must work with the knowledge of a
+/// Reads the policies of the nodes. Their placement policy must work with the knowledge of a
 /// requester.
-fn read_protocol(
+fn read_node_policies(
     root: &Section<'_>,
     policy: &PolicyChoice,
-    ProtocolKeys { claims, check_permille, confirms_all }: ProtocolKeys,
-) -> Result<(ProtocolPolicies, Options), ConfigError> {
-    let (placement, external) = match (policy, policy.placement()) {
-        (PolicyChoice::External(invocation), _) => (PlacementName::Fifo, Some(invocation.clone())),
-        (_, Some(placement)) => (placement, None),
+    settings: &mut mesh::Settings,
+) -> Result<(), ConfigError> {
+    let placement = match (policy, policy.placement()) {
+        (PolicyChoice::External(invocation), _) => {
+            settings.external = Some(invocation.clone());
+            PlacementName::Fifo
+        }
+        (_, Some(placement)) => placement,
         (_, None) => {
             let problem = "the protocol does not support this policy";
             let allowed = allowed(&PlacementName::ALL);
@@ -346,11 +276,38 @@ fn read_protocol(
         }
     };
     let speculation = root.choice("speculation", &SpeculationName::ALL)?.unwrap_or_default();
-    let sends_heartbeats =
+    settings.names = PolicyNames { placement, speculation };
+    settings.sends_heartbeats =
         root.choice("heartbeats", &[("computed", false), ("sent", true)])?.unwrap_or(false);
-    let policies =
-        ProtocolPolicies { names: PolicyNames { placement, speculation }, claims, check_permille };
-    Ok((policies, Options { sends_heartbeats, confirms_all, external }))
+    Ok(())
+}
+
+/// Completes the settings of the protocol with the kind of tasks that requesters submit, and with their knowledge.
+fn read_requesters(
+    root: &Section<'_>,
+    is_protocol: bool,
+    settings: mesh::Settings,
+) -> Result<Option<mesh::Settings>, ConfigError> {
+    let kinds = [("thunks", TaskKind::Thunks), ("commands", TaskKind::Commands)];
+    let task_kind = root.choice("run_as", &kinds)?.unwrap_or_default();
+    let earlier_runs = root.integer("history", 0..=HISTORY_MAX)?.unwrap_or(0) as u32;
+    let lacks_speeds =
+        root.choice("speeds", &[("claimed", false), ("learned", true)])? == Some(true);
+    if is_protocol {
+        Ok(Some(mesh::Settings { task_kind, earlier_runs, lacks_speeds, ..settings }))
+    } else if task_kind == TaskKind::Commands {
+        Err(root.wrong("run_as", "commands need fidelity = \"protocol\"", "thunks"))
+    } else if earlier_runs > 0 {
+        Err(needs_protocol(root, "requesters have a history"))
+    } else if lacks_speeds {
+        Err(needs_protocol(root, "speeds are learned"))
+    } else {
+        Ok(None)
+    }
+}
+
+fn needs_protocol(root: &Section<'_>, what: &str) -> ConfigError {
+    root.wrong("fidelity", format_args!("{what}, which only the protocol simulates"), "protocol")
 }
 
 /// Returns the position of the group from which users submit: the first one, or the one that `home`

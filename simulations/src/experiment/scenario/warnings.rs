@@ -4,10 +4,9 @@ use super::Scenario;
 use crate::config::Section;
 use crate::mesh::TaskKind;
 use crate::network::Model;
-use crate::oracle::TransferStart;
 use crate::platform::{CacheState, Churn, down_share};
 use crate::policy::{PolicyChoice, PolicyName};
-use crate::simulation::DataModel;
+use crate::simulation::{DataModel, TransferStart};
 use crate::workload::{Graph, ObjectId, ObjectOrigin};
 
 /// Returns a warning for each such setting. `policy` is the table `[policy]`.
@@ -71,7 +70,7 @@ pub(super) fn unused_settings(scenario: &Scenario, policy: &Section<'_>) -> Vec<
         }
         if at != scenario.home
             && group.tickets.is_some()
-            && scenario.task_kind == TaskKind::Commands
+            && scenario.protocol.as_ref().is_some_and(|it| it.task_kind == TaskKind::Commands)
         {
             warn(&format!("platform.hosts.{at}"), "volunteers get no commands");
         }

@@ -352,7 +352,7 @@ mod tests {
         let mut net = FairShare::new(&[10.0]);
         let flow = net.add_flow(SimTime::ZERO, path(&[0]), 100.0);
         net.update_rates(SimTime::ZERO, &mut Vec::new());
-        assert_eq!(net.remove_flow(SimTime::ZERO + SimDuration::from_seconds(3.0), flow), 70.0);
+        assert_eq!(net.remove_flow(SimTime::from_seconds(3.0), flow), 70.0);
     }
 
     proptest! {

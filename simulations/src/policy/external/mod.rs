@@ -36,7 +36,7 @@ use self::message::{
 };
 use self::program::Program;
 use super::{Placement, Policy};
-use crate::kernel::{SimDuration, SimTime};
+use crate::kernel::SimTime;
 use crate::limits::INPUT_BYTES_MAX;
 use crate::oracle::View;
 use crate::platform::{HostId, Hosts};
@@ -97,24 +97,42 @@ pub(crate) struct Session {
     program: Option<Program>,
     /// Changes to report in the next message.
     pub(crate) updates: Instant,
+    /// Tasks that the program may place, once it has the pending changes.
+    pub(crate) open: BTreeSet<TaskId>,
     /// Plans of the last answer.
     plans: Vec<Assignment>,
 }
 
 impl Session {
-    pub(crate) fn new(invocation: Invocation) -> Self {
+    /// Creates the conversation of the oracle, or of one requester in the protocol.
+    pub(crate) fn new(invocation: Invocation, is_protocol: bool) -> Self {
         Self {
             invocation,
-            is_protocol: false,
+            is_protocol,
+            open: BTreeSet::new(),
             program: None,
             updates: Instant::default(),
             plans: Vec::new(),
         }
     }
 
-    /// Creates the conversation of one requester in the protocol.
-    pub(crate) fn of_requester(invocation: Invocation) -> Self {
-        Self { is_protocol: true, ..Self::new(invocation) }
+    /// Reports a task as ready, unless the program may place it already.
+    pub(crate) fn offer(&mut self, task: TaskId) {
+        if self.open.insert(task) {
+            self.updates.ready.push(task.0);
+        }
+    }
+
+    /// Reports that the program may no longer place a task.
+    pub(crate) fn withdraw(&mut self, task: TaskId) {
+        if !self.open.remove(&task) {
+            return;
+        }
+        // Cancel an unreported change, or report the new one.
+        match self.updates.ready.iter().rposition(|&ready| ready == task.0) {
+            Some(at) => drop(self.updates.ready.remove(at)),
+            None => self.updates.unready.push(task.0),
+        }
     }
 
     /// Sends the changes and the free hosts. Returns the placements, and the time of the next message.
@@ -139,8 +157,6 @@ impl Session {
 #[derive(Debug)]
 pub struct External {
     session: Session,
-    /// Tasks that the program may place, once it has the pending changes.
-    open: BTreeSet<TaskId>,
     /// Remaining placements of the last answer.
     plan: VecDeque<Assignment>,
     wake: Option<SimTime>,
@@ -154,8 +170,7 @@ impl External {
     /// Creates the policy. The program starts with the first question.
     pub fn new(invocation: Invocation) -> Self {
         Self {
-            session: Session::new(invocation),
-            open: BTreeSet::new(),
+            session: Session::new(invocation, false),
             plan: VecDeque::new(),
             wake: None,
             asked: false,
@@ -179,7 +194,7 @@ fn start(
     hosts: &Hosts,
 ) -> Result<Program, String> {
     let mut program = Program::start(invocation)?;
-    let hosts = (0..hosts.len() as u32).map(HostId).map(|host| {
+    let hosts = hosts.ids().map(|host| {
         let group = hosts.group(setup.platform, host);
         Host {
             host: host.0,
@@ -202,7 +217,7 @@ fn start(
 }
 
 fn wake(now: SimTime, at: f64) -> Result<SimTime, String> {
-    let time = SimTime::ZERO + SimDuration::from_seconds(at);
+    let time = SimTime::from_seconds(at);
     if !at.is_finite() || time <= now {
         return Err(format!("its answer sets wake to {at} s, which is not in the future"));
     }
@@ -259,20 +274,11 @@ impl Policy for External {
     }
 
     fn on_task_unready(&mut self, _view: &View<'_>, task: TaskId) {
-        if !self.open.remove(&task) {
-            return;
-        }
-        // Cancel an unreported change, or report the new one.
-        match self.session.updates.ready.iter().position(|&ready| ready == task.0) {
-            Some(at) => drop(self.session.updates.ready.remove(at)),
-            None => self.session.updates.unready.push(task.0),
-        }
+        self.session.withdraw(task);
     }
 
     fn on_task_ready(&mut self, _view: &View<'_>, task: TaskId) {
-        if self.open.insert(task) {
-            self.session.updates.ready.push(task.0);
-        }
+        self.session.offer(task);
     }
 
     fn next_placement(&mut self, view: &View<'_>) -> Option<Placement> {
@@ -283,7 +289,7 @@ impl Policy for External {
         }
         let Assignment { task, host } = self.plan.pop_front()?;
         let placement = Placement { task: TaskId(task), host: HostId(host) };
-        self.open.remove(&placement.task);
+        self.session.open.remove(&placement.task);
         Some(placement)
     }
 

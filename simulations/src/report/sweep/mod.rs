@@ -89,12 +89,7 @@ impl SweepReport {
         Ok(Self { axes: head, columns, cells })
     }
 
-    /// Returns the report as one self-contained HTML page.
-    pub fn html(&self, document: &Document, scenario: &Scenario) -> String {
-        self.html_with(document, scenario, &self.figures(scenario))
-    }
-
-    /// Like [`Self::html`], for a caller that has the figures already.
+    /// Returns the report with [its figures](Self::figures), as one self-contained HTML page.
     pub fn html_with(
         &self,
         document: &Document,
@@ -259,7 +254,7 @@ mod tests {
             "The lowest makespan is 3 s, with policy = fifo, a hosts = 64. Next is policy = l<ifo>, a hosts = 64 \
              with 4 s, a significant difference (95 %). The highest is 11.0 ± 12.7 s, with policy = fifo, a hosts = 1."
         );
-        let page = report.html(&document, &scenario);
+        let page = report.html_with(&document, &scenario, &report.figures(&scenario));
         assert!(page.contains("<title>t &amp; u</title>"));
         assert!(page.contains("<td>11.0 ± 12.7 s</td>"), "t(0.975, 1) = 12.706: {page}");
         assert_eq!(page.matches("<polyline").count(), 2, "no messages, no plot of them");

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use crate::platform::{HostId, Hosts};
+use crate::platform::Hosts;
 use crate::simulation::Setup;
 use crate::workload::TaskId;
 
@@ -32,11 +32,11 @@ impl Capacity {
         memories.dedup();
         let tier_of = |bytes: u64| memories.partition_point(|it| *it >= bytes).saturating_sub(1);
         let mut tiers = vec![Tier::default(); memories.len()];
-        let tasks = || (0..graph.tasks().len() as u32).map(TaskId);
+        let tasks = || graph.task_ids();
         // A batch job may take its cores from several hosts.
         let fewest =
             tasks().map(|task| graph.cores(task)).min().filter(|_| !graph.is_batch()).unwrap_or(1);
-        for host in (0..hosts.len() as u32).map(HostId) {
+        for host in hosts.ids() {
             let (group, speed) = (hosts.group(platform, host), hosts.speed(host));
             let profile = platform.simgrid.speeds.get(hosts.group_index(host));
             let speed = speed * profile.and_then(Option::as_ref).map_or(1.0, |it| it.peak);

@@ -15,12 +15,12 @@ impl FinalState<'_> {
         } else if summary.lower_bound_s > summary.makespan_s {
             reasons.push(format!("every schedule needs at least {:.0} s", summary.lower_bound_s));
         }
-        if totals.aborted > 0 && 2.0 * totals.wasted_core_s > totals.busy_core_s {
+        if summary.aborted > 0 && 2.0 * summary.wasted_core_s > totals.busy_core_s {
             reasons.push(format!(
                 "outages aborted {}, and {:.0} % of the core time was wasted (tasks that take longer than hosts stay up \
                  never end)",
-                counted(totals.aborted, "lease"),
-                100.0 * totals.wasted_core_s / totals.busy_core_s
+                counted(summary.aborted, "lease"),
+                100.0 * summary.wasted_core_s / totals.busy_core_s
             ));
         }
         let memories =

@@ -6,7 +6,7 @@ mod slowdown;
 
 use self::bound::Capacity;
 use self::slowdown::{JobTimes, fairness};
-use super::{FullOutcome, History, Outcome, Quantiles, Setup, Summary, TaskRecord, Totals};
+use super::{History, Outcome, Quantiles, Setup, Summary, TaskRecord, Totals};
 use crate::kernel::SimTime;
 use crate::platform::{HostId, Hosts};
 use crate::workload::TaskId;
@@ -44,7 +44,7 @@ impl FinalState<'_> {
         mut records: Vec<TaskRecord>,
         history: History,
         left: Option<Remainder>,
-    ) -> FullOutcome {
+    ) -> Outcome {
         let graph = self.setup.graph;
         let first = self.setup.first_arrival();
         let last = self.job_done_at.iter().copied().max().unwrap_or(first);
@@ -70,28 +70,13 @@ impl FinalState<'_> {
             ratio: if lower_bound_s > 0.0 { makespan_s / lower_bound_s } else { 1.0 },
             utilisation: if makespan_s > 0.0 {
                 // Checks take no cores from tasks, and may run on hosts that do not count.
-                (self.totals.busy_core_s - self.totals.checked_core_s) / (cores * makespan_s)
+                (self.totals.busy_core_s - self.totals.summary.checked_core_s)
+                    / (cores * makespan_s)
             } else {
                 0.0
             },
-            bytes_moved: self.totals.bytes,
-            transfers: self.totals.transfers,
             tasks: graph.tasks().len() as u64,
-            aborted: self.totals.aborted,
-            repeated: self.totals.repeated,
-            departures: self.totals.departures,
-            speculated: self.totals.speculated,
-            messages: self.totals.messages,
-            wasted_core_s: self.totals.wasted_core_s,
-            offer_messages: self.totals.offer_messages,
-            offers_sent: self.totals.offers_sent,
-            lies_found: self.totals.lies_found,
-            burst_core_s: self.totals.burst_core_s,
-            false_results: self.totals.false_results,
-            checks: self.totals.checks,
-            checked_core_s: self.totals.checked_core_s,
-            liars_found: self.totals.liars_found,
-            liar_found_s: match self.totals.liars_found {
+            liar_found_s: match self.totals.summary.liars_found {
                 0 => 0.0,
                 found => self.totals.liars_found_at / found as f64 - first.seconds(),
             },
@@ -101,18 +86,17 @@ impl FinalState<'_> {
             bounded_slowdown: self.quantiles(jobs.iter().map(JobTimes::bounded_slowdown).collect()),
             fairness: if slowdown.mean.is_nan() { f64::NAN } else { fairness(&jobs) },
             events: self.events,
-            evicted_bytes: self.totals.evicted,
-            replicated: self.totals.replicated,
             unfinished_tasks: unfinished.len() as u64,
             unfinished_jobs: self.job_left.iter().filter(|left| **left > 0).count() as u64,
             killed_jobs: records.iter().filter(|record| record.is_killed).count() as u64,
+            ..self.totals.summary
         };
         let cutoff = left.as_ref().map(|left| self.explain(left, &summary));
         let unfinished = left.unwrap_or_default().tasks;
         let history = history.until(last);
         let warnings = Vec::from_iter((summary.killed_jobs > 0).then(|| KILLED.to_owned()));
-        let outcome = Outcome { summary, tasks: records, unfinished, cutoff, warnings, history };
-        FullOutcome { outcome, users: self.users(&jobs) }
+        let users = self.users(&jobs);
+        Outcome { summary, tasks: records, unfinished, cutoff, warnings, history, users }
     }
 
     /// Returns NaN if the horizon has left the sample without values.

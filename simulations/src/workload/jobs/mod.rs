@@ -14,7 +14,7 @@ use super::{Builder, Demand, Spec};
 use crate::config::{ConfigError, Section};
 use crate::input::moment::{UNIX_MIN_S, start_note};
 use crate::input::{Format, Notes, SECONDS_MAX, read_lossy};
-use crate::kernel::{Distribution, SimDuration, SimTime};
+use crate::kernel::{Distribution, SimTime};
 use crate::limits::INPUT_BYTES_MAX;
 use crate::platform::Platform;
 
@@ -93,9 +93,7 @@ impl Jobs {
 
     /// Checks that all jobs can run on a platform, and adapts those that do not only compute.
     pub(super) fn fit(&mut self, platform: &mut Platform, notes: &mut Notes) -> Result<(), String> {
-        let groups = &mut platform.groups;
-        let cores: u64 =
-            groups.iter().map(|group| u64::from(group.count) * u64::from(group.cores)).sum();
+        let (cores, groups) = (platform.cores(), &mut platform.groups);
         if let Some(job) = self.jobs.iter().find(|job| u64::from(job.demand.cores) > cores) {
             return Err(format!(
                 "job {} needs {} cores, and all hosts have {cores}",
@@ -178,7 +176,7 @@ impl Jobs {
     pub(super) fn generate(&self, builder: &mut Builder) {
         builder.mark_batch();
         for job in &self.jobs {
-            builder.job(SimTime::ZERO + SimDuration::from_seconds(job.submit_s), job.user);
+            builder.job(SimTime::from_seconds(job.submit_s), job.user);
             let task =
                 builder.task(Spec { class: &job.class, work_s: job.work_s, memory: 0 }, &[], &[]);
             builder.name(task, &job.id);

@@ -185,7 +185,7 @@ impl Timer {
         let hosts = Hosts::new(platform, 0);
         let topology = Topology::new(platform, &hosts);
         let cores = |host| std::iter::repeat_n(host, hosts.group(platform, host).cores as usize);
-        let places = (0..hosts.len() as u32).map(HostId).flat_map(cores);
+        let places = hosts.ids().flat_map(cores);
         let places = places.take(EXCHANGE_PROCESSES_MAX).collect();
         let network = Network { topology, hosts, speed, places, all_pairs: Default::default() };
         Self { network: Some(network).filter(|it| !it.topology.is_instant()), ..Self::default() }

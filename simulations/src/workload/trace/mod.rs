@@ -7,15 +7,13 @@
 //! them.
 //!
 //! Not included: runs that the machine could not execute (their run time is unknown), runs of other
-//! members in older files (their inputs are not recorded), calls outside of thunks, the time to plan, and thunks
+//! members whose inputs the file lacks, calls outside of thunks, the time to plan, and thunks
 //! that use several cores. [`RecordedBuild`] has the number of each.
 
 mod events;
 mod members;
 mod objects;
 mod read;
-
-use std::path::Path;
 
 use super::{Builder, ObjectId, Spec};
 use crate::config::{ConfigError, Section};
@@ -128,16 +126,6 @@ impl Trace {
         }
         trace.recorded.omissions().iter().for_each(|omission| section.warn("file", omission));
         Ok(Self { time, ..trace })
-    }
-
-    /// Reads a file.
-    pub fn open(path: &Path) -> Result<Self, String> {
-        read::open(path)
-    }
-
-    /// Parses a text.
-    pub fn parse(text: &[u8]) -> Result<Self, String> {
-        read::parse(text)
     }
 
     /// Returns facts about the recorded build.

@@ -58,45 +58,52 @@ impl Other {
     }
 }
 
-pub(super) fn open(path: &Path) -> Result<Trace, String> {
-    parse(read_text(path, TRACE_BYTES_MAX)?.as_bytes())
-}
+impl Trace {
+    /// Reads a file.
+    pub fn open(path: &Path) -> Result<Self, String> {
+        Self::parse(read_text(path, TRACE_BYTES_MAX)?.as_bytes())
+    }
 
-pub(super) fn parse(text: &[u8]) -> Result<Trace, String> {
-    let head: Head = parse_json(text)?;
-    match head.other_data.and_then(|other| other.schema).as_deref() {
-        Some(SCHEMA) => {}
-        Some(schema) => return Err(format!("schema {schema:?} is unknown; supported: {SCHEMA}")),
-        None => return Err("no otherData.schema: not a trace of mesh build".to_owned()),
+    /// Parses a text.
+    pub fn parse(text: &[u8]) -> Result<Self, String> {
+        let head: Head = parse_json(text)?;
+        match head.other_data.and_then(|other| other.schema).as_deref() {
+            Some(SCHEMA) => {}
+            Some(schema) => {
+                return Err(format!("schema {schema:?} is unknown; supported: {SCHEMA}"));
+            }
+            None => return Err("no otherData.schema: not a trace of mesh build".to_owned()),
+        }
+        let File { mut other_data, trace_events } = parse_json(text)?;
+        let allowed = Speed::PERMILLE;
+        if let Some(speed) = other_data.speeds_permille.values().find(|it| !allowed.contains(it)) {
+            return Err(format!("a speed of {speed} thousandths; allowed: {allowed:?}"));
+        }
+        let sizes = other_data.objects.iter().map(|name| match name.digest().length {
+            bytes if bytes <= BYTES_MAX => Ok(bytes),
+            bytes => Err(format!("an object of {bytes} bytes")),
+        });
+        let sizes = sizes.collect::<Result<Vec<_>, _>>()?;
+        let recorded = RecordedBuild {
+            slots: other_data.slots.max(1),
+            has_trees: other_data.trees.is_some(),
+            ..trace_events.recorded
+        };
+        let contents = Contents::new(sizes, other_data.trees.take().unwrap_or_default())?;
+        let remembered = trace_events.runs.iter().filter(|run| run.args.remembered).count();
+        let mut trace = Self {
+            runs: Vec::new(),
+            shared: Vec::new(),
+            recorded,
+            mesh: RecordedMesh::default(),
+            has_history: 2 * remembered > trace_events.runs.len(),
+            time: TimeSource::Wall,
+        };
+        let traffic = link(&trace_events.runs, &contents, &other_data, &mut trace)?;
+        trace.mesh =
+            RecordedMesh::new(&trace_events, &traffic, |machine| other_data.speed(machine));
+        Ok(trace)
     }
-    let File { mut other_data, trace_events } = parse_json(text)?;
-    let allowed = Speed::PERMILLE;
-    if let Some(speed) = other_data.speeds_permille.values().find(|it| !allowed.contains(it)) {
-        return Err(format!("a speed of {speed} thousandths; allowed: {allowed:?}"));
-    }
-    let sizes = other_data.objects.iter().map(|name| match name.digest().length {
-        bytes if bytes <= BYTES_MAX => Ok(bytes),
-        bytes => Err(format!("an object of {bytes} bytes")),
-    });
-    let sizes = sizes.collect::<Result<Vec<_>, _>>()?;
-    let recorded = RecordedBuild {
-        slots: other_data.slots.max(1),
-        has_trees: other_data.trees.is_some(),
-        ..trace_events.recorded
-    };
-    let contents = Contents::new(sizes, other_data.trees.take().unwrap_or_default())?;
-    let remembered = trace_events.runs.iter().filter(|run| run.args.remembered).count();
-    let mut trace = Trace {
-        runs: Vec::new(),
-        shared: Vec::new(),
-        recorded,
-        mesh: RecordedMesh::default(),
-        has_history: 2 * remembered > trace_events.runs.len(),
-        time: TimeSource::Wall,
-    };
-    let traffic = link(&trace_events.runs, &contents, &other_data, &mut trace)?;
-    trace.mesh = RecordedMesh::new(&trace_events, &traffic, |machine| other_data.speed(machine));
-    Ok(trace)
 }
 
 /// Output of a run: time at which it existed, number of the run, number of the output.

@@ -51,9 +51,8 @@ struct Step {
 impl Workflow {
     pub(super) fn read(section: &Section<'_>) -> Result<Self, ConfigError> {
         let allowed = "the path of a workflow in WfFormat, DAX or DOT";
-        let read = |path: &Path, notes: &mut _| {
-            Self::parse_noting(&read_text(path, INPUT_BYTES_MAX)?, notes)
-        };
+        let read =
+            |path: &Path, notes: &mut _| Self::parse(&read_text(path, INPUT_BYTES_MAX)?, notes);
         let workflow = section.need("file", section.load("file", allowed, read)?, allowed)?;
         let flops = section.number("flops", Unit::Plain, 1.0..=1e18)?;
         if flops.is_some() && workflow.format == Format::Dot {
@@ -66,17 +65,7 @@ impl Workflow {
         Ok(Self { flops, ..workflow })
     }
 
-    /// Reads a file.
-    pub fn open(path: &Path) -> Result<Self, String> {
-        Self::parse(&read_text(path, INPUT_BYTES_MAX)?)
-    }
-
-    /// Parses a text.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        Self::parse_noting(text, &mut Notes::default())
-    }
-
-    fn parse_noting(text: &str, notes: &mut Notes) -> Result<Self, String> {
+    pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Self, String> {
         let format = Format::of(text);
         let (steps, dependencies) = match format {
             Format::WfCommons => wfformat::parse(text, notes)?,
