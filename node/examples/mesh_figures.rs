@@ -10,12 +10,13 @@ use std::time::{Duration, Instant, SystemTime};
 
 use mesh_events::Events;
 use mesh_node::driver::{Driver, DriverParts};
-use mesh_node::leasing::{Leasing, LeasingParts, Signer, Verifier};
+use mesh_node::leasing::{Leasing, LeasingParts};
 use mesh_node::net::membership::Membership;
 use mesh_node::net::memory::MemoryMesh;
 use mesh_node::net::swarm::{JoinState, Started, SwarmConfig, start};
 use mesh_node::net::{Network, NetworkError, NetworkEvent, OpenFuture, Service, Topic};
 use mesh_node::transfer::{Sources, Transfers};
+use mesh_protocol::membership::SigningKey;
 use mesh_protocol::name::{OutputRef, ValueName};
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::peer::PeerId;
@@ -27,6 +28,7 @@ use mesh_protocol::thunk::{
 };
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
+use mesh_protocol::wire::admission::Verifier;
 use mesh_protocol::wire::claim::Capabilities;
 use mesh_sandbox::proc;
 use mesh_sandbox::{Engine, Exit, Outcome, RunFuture, SandboxJob};
@@ -194,14 +196,18 @@ async fn transfer() {
 
 struct Unsigned;
 
-impl Signer for Unsigned {
+impl SigningKey for Unsigned {
+    fn public(&self) -> [u8; 32] {
+        [0; 32]
+    }
+
     fn sign(&self, _: &[u8]) -> [[u8; 32]; 2] {
         [[0; 32]; 2]
     }
 }
 
 impl Verifier for Unsigned {
-    fn verify(&self, _: PeerId, _: &[u8], _: &[[u8; 32]; 2]) -> bool {
+    fn verify(&self, _: &[u8; 32], _: &[u8], _: &[[u8; 32]; 2]) -> bool {
         true
     }
 }
@@ -233,9 +239,8 @@ async fn member(net: &MemoryMesh, number: u8, slots: u32, store: &Store) -> Leas
         engine: Arc::new(Nothing(put(b"made"), put(b""))),
         network,
         transfers: transfers.clone(),
-        records: None,
-        signer: Arc::new(Unsigned),
-        verifier: Arc::new(Unsigned),
+        cache: None,
+        key: Arc::new(Unsigned),
         capabilities: Capabilities::new(Platform::X86_64Linux, 8, 1024),
         slots,
         policy: LeasePolicy::default(),

@@ -5,7 +5,7 @@
 //! | [`driver`] | runs the thunks of a build, on a local engine or on other members |
 //! | [`leasing`] | leases thunks to other members, and runs theirs |
 //! | [`transfer`] | moves objects between members |
-//! | [`records`] | finds the members that have an object, and the results of thunks |
+//! | [`cache`] | shares results with the team, and finds the members that have an object |
 //! | [`submissions`] | keeps jobs running while their owners are away |
 //! | [`net`] | connects members |
 //! | [`node`] | starts one node with all of these |
@@ -18,31 +18,23 @@
 //! | [`ansi`] | removes colours from the output of programs |
 
 pub mod activity;
-pub mod ansi;
 pub mod control;
-mod deadline;
+mod deputies;
 pub mod doctor;
-pub mod driver;
 mod engines;
-pub mod leasing;
-pub mod listener;
-// Shared with the store, whose fault points fail only in its own tests.
-#[path = "../../store/src/fault/mod.rs"]
-mod fault;
-mod frame;
 #[cfg(target_env = "gnu")]
 pub mod heap;
 pub mod http;
-mod in_place;
+pub mod listener;
 pub mod metrics;
-pub mod net;
 pub mod node;
-mod outcome;
 pub mod owner;
-pub mod records;
 mod speed;
-mod steadiness;
 mod store_renewal;
 pub mod submissions;
-mod testimonies;
-pub mod transfer;
+mod watchers;
+
+pub use mesh_node_cache as cache;
+pub use mesh_node_net as net;
+pub use mesh_node_transfer as transfer;
+pub use mesh_node_work::{ansi, driver, leasing};

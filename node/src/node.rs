@@ -4,9 +4,9 @@
 //! ```text
 //!   network events ──▶ route ─┬─ Claim, Offers ──▶ leasing     of peers whose role allows it; Queries too
 //!                             ├─ Transfer ───────▶ transfer
-//!                             ├─ Records, Copies ▶ records
+//!                             ├─ Cache ──────────▶ cache
 //!                             ├─ Submissions ────▶ submissions
-//!                             ├─ Activity ───────▶ activity
+//!                             ├─ Activity ───────▶ watchers
 //!                             └─ events for people ──▶ NodeEvents
 //! ```
 //!
@@ -19,37 +19,38 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use mesh_node_net::in_place::in_place;
+use mesh_node_work::testimonies::Testimonies;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::lease;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::sharing::SharingSettings;
 use mesh_protocol::thunk::{DeviceCounts, Isolation, Platform};
 use mesh_protocol::time::Span;
-use mesh_protocol::wire::admission::{Roles, Verifier as _};
+use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::claim::Capabilities;
 use mesh_protocol::wire::roster::Profile;
 use mesh_sandbox::engine::memory_bytes;
 use mesh_sandbox::{BestEngine, Engine, EngineChoice, EngineError, SandboxEngine, SandboxOptions};
 use mesh_store::Store;
-use mesh_store::record_store::RecordStore;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use thiserror::Error;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::activity::Activity;
+use crate::cache::{CacheParts, CopyCounts, TeamCache, follow_revocations};
+use crate::deputies::Deputies;
 use crate::engines::Engines;
-use crate::in_place::in_place;
-use crate::leasing::{Leasing, LeasingParts, Oversight, Signer, Verifier};
-use crate::net::identity::{Ed25519, Key};
+use crate::leasing::{Leasing, LeasingParts, Oversight};
+use crate::net::identity::NodeKey;
 use crate::net::membership::Membership;
 use crate::net::swarm::{self, StartError, Started, SwarmConfig, SwarmHandle};
 use crate::net::{BoxStream, NetworkEvent, Service, Topic};
 use crate::owner::{OwnerOptions, SharingController};
-use crate::records::{CopyCounts, MembersAndKademlia, Records, RecordsParts, SwarmRegistry};
+pub use crate::speed::cores;
 use crate::submissions::{SubmissionError, Submissions, SubmissionsParts};
-use crate::testimonies::Testimonies;
 use crate::transfer::{CapOptions, Caps, Transfers};
+use crate::watchers::Watchers;
 
 /// Maximum number of queued events for people. Further ones are dropped.
 const EVENTS_MAX: usize = 1024;
@@ -146,12 +147,6 @@ impl NodeOptions {
     }
 }
 
-/// Returns the number of cores that this process may use.
-pub fn cores() -> u32 {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    u32::try_from(cores).unwrap_or(u32::MAX)
-}
-
 /// Reason why a node cannot start.
 #[derive(Debug, Error)]
 pub enum NodeError {
@@ -192,9 +187,10 @@ pub struct Node {
     engines: Arc<Engines>,
     leasing: Leasing,
     transfers: Transfers,
-    records: Records,
+    cache: TeamCache,
     submissions: Submissions,
-    activity: Activity,
+    watchers: Watchers,
+    deputies: Deputies,
     testimonies: Testimonies,
     swarm: SwarmHandle,
     own: PeerId,
@@ -223,7 +219,6 @@ impl Node {
     pub fn start(
         membership: Membership,
         store: Store,
-        kept: RecordStore,
         jobs_directory: PathBuf,
         options: NodeOptions,
     ) -> Result<StartedNode, NodeError> {
@@ -257,21 +252,19 @@ impl Node {
             Transfers::of_node(store.clone(), Arc::clone(&network), caps, options.own_program);
         let own = network.own();
         let slots = options.slots.max(cores());
-        let signer: Arc<dyn Signer> = Arc::new(NodeKey(key));
-        let records = Records::start(RecordsParts {
-            store: store.clone(),
-            kept,
-            network: Arc::clone(&network),
-            neighbours: Arc::new(MembersAndKademlia(handle.clone())),
-            transfers: transfers.clone(),
-            signer: Arc::clone(&signer),
-            registry: Arc::new(SwarmRegistry(handle.clone())),
-            seed: seed(own),
-        });
+        let key: Arc<NodeKey> = Arc::new(key);
         let home = jobs_directory.parent().unwrap_or(&jobs_directory);
-        records.keep_copies(home, handle.clone(), Arc::clone(&network), options.keeps_all)?;
+        crate::cache::migrate::migrate(home, &store)?;
+        let cache = TeamCache::start(CacheParts {
+            store: store.clone(),
+            network: Arc::clone(&network),
+            members: Arc::new(handle.clone()),
+            transfers: transfers.clone(),
+            key: Arc::clone(&key),
+            keeps_all: options.keeps_all,
+        })?;
         if options.min_isolation == Isolation::Mapped {
-            crate::leasing::migrate::sweep(home, own, &store, &records)?;
+            crate::leasing::migrate::sweep(home, own, &store, &cache)?;
         }
         let speed = benchmark.join().ok().flatten();
         let machine = Capabilities::new(platform, slots, options.memory_bytes / (1024 * 1024));
@@ -280,9 +273,8 @@ impl Node {
             engine: Arc::<Engines>::clone(&engines),
             network: Arc::clone(&network),
             transfers: transfers.clone(),
-            records: Some(records.clone()),
-            signer,
-            verifier: Arc::new(PeerKeys),
+            cache: Some(cache.clone()),
+            key,
             capabilities: Capabilities {
                 isolation: profile.isolation,
                 devices: DeviceCounts::of(&profile.devices),
@@ -314,7 +306,8 @@ impl Node {
             store.clone(),
             Arc::clone(transfers.room()),
         );
-        let activity = Activity::new(Arc::clone(&network));
+        let watchers = Watchers::new(Arc::clone(&network));
+        let deputies = Deputies::new(handle.clone(), Arc::clone(&network));
         let submissions = Submissions::start(SubmissionsParts {
             directory: jobs_directory,
             store: store.clone(),
@@ -334,9 +327,10 @@ impl Node {
             engines,
             leasing,
             transfers,
-            records,
+            cache,
             submissions,
-            activity,
+            watchers,
+            deputies,
             testimonies,
             swarm: handle,
             own,
@@ -348,7 +342,7 @@ impl Node {
         #[cfg(target_env = "gnu")]
         tokio::spawn(crate::heap::return_freed_memory());
         if options.announces_store {
-            tokio::spawn(publish_store(node.records.clone()));
+            tokio::spawn(publish_store(node.cache.clone()));
         }
         let (event_sender, node_events) = mpsc::channel(EVENTS_MAX);
         tokio::spawn(node.clone().pump(events, event_sender));
@@ -363,7 +357,9 @@ impl Node {
         quota_bytes: u64,
     ) -> Result<(), NodeError> {
         in_place(|| self.engines.set_limits(&options.sandbox()))?;
-        self.store.set_quota_bytes(quota_bytes.min(options.caps.disk_bytes.unwrap_or(u64::MAX)));
+        self.store
+            .space()
+            .set_quota_bytes(quota_bytes.min(options.caps.disk_bytes.unwrap_or(u64::MAX)));
         self.transfers.caps().set(options.caps);
         self.transfers.room().set_cap(options.caps.disk_bytes);
         let can_isolate = self.engines.can_isolate();
@@ -388,9 +384,9 @@ impl Node {
         &self.transfers
     }
 
-    /// Returns the handle for provider records and published reductions.
-    pub fn records(&self) -> &Records {
-        &self.records
+    /// Returns the handle on the team cache.
+    pub fn cache(&self) -> &TeamCache {
+        &self.cache
     }
 
     /// Returns the handle for submitted jobs.
@@ -399,8 +395,22 @@ impl Node {
     }
 
     /// Returns the handle for those who watch the pool.
-    pub(crate) fn activity(&self) -> &Activity {
-        &self.activity
+    pub(crate) fn watchers(&self) -> &Watchers {
+        &self.watchers
+    }
+
+    /// Returns the handle for the other admins.
+    pub(crate) fn deputies(&self) -> &Deputies {
+        &self.deputies
+    }
+
+    /// Sends copies of results and tickets to other members, and applies revocations, until the future is dropped.
+    pub(crate) async fn keep_team_informed(self) {
+        tokio::join!(
+            self.cache.replicate(&self.leasing),
+            self.deputies.keep_informed(),
+            follow_revocations(self.store.clone(), self.swarm.clone()),
+        );
     }
 
     /// Returns the handle for the network.
@@ -433,8 +443,8 @@ impl Node {
     /// Hands the results that only this node has to other members, for at most this time.
     pub(crate) async fn hand_over(&self, time: Span) -> CopyCounts {
         // The counts show what is left.
-        let _ = tokio::time::timeout(time.into(), self.records.hand_over()).await;
-        self.records.copy_counts()
+        let _ = tokio::time::timeout(time.into(), self.cache.hand_over()).await;
+        self.cache.copy_counts()
     }
 
     /// Disconnects from the network. An ephemeral node leaves the mesh permanently.
@@ -475,8 +485,9 @@ impl Node {
             NetworkEvent::Gossip { .. } => None,
             NetworkEvent::Connected(peer) => {
                 let others = self.connected.fetch_add(1, Ordering::Relaxed) + 1;
-                self.records.connected(peer, others);
+                self.cache.connected(peer, others);
                 self.testimonies.send(peer);
+                self.deputies.on_arrival();
                 self.leasing.deliver(NetworkEvent::Connected(peer)).await;
                 let name = self.swarm.name_of(peer).unwrap_or_else(|| "unnamed".to_owned());
                 tracing::info!(%peer, ?name, "a member connected");
@@ -490,7 +501,7 @@ impl Node {
             NetworkEvent::Disconnected(peer) => {
                 self.connected.fetch_sub(1, Ordering::Relaxed);
                 tracing::info!(%peer, "a member disconnected");
-                self.records.disconnected(peer);
+                self.cache.disconnected(peer);
                 self.leasing.deliver(NetworkEvent::Disconnected(peer)).await;
                 Some(NodeEvent::Disconnected(peer))
             }
@@ -543,21 +554,21 @@ impl Node {
                 None
             }
             Service::Activity => {
-                self.activity.serve_follower(peer, stream);
+                self.watchers.serve_follower(peer, stream);
                 None
             }
             Service::Standing => {
                 self.testimonies.receive(peer, stream, &self.leasing);
                 None
             }
-            Service::Copies => {
+            Service::Cache => {
                 if grant.roles != Roles::VOLUNTEER {
-                    self.records.serve_copies(peer, stream, self.leasing.clone());
+                    self.cache.serve(peer, stream, Arc::new(self.leasing.clone()));
                 }
                 None
             }
-            Service::Records => {
-                self.records.serve(peer, stream);
+            Service::Tickets => {
+                self.deputies.serve(peer, stream);
                 None
             }
         }
@@ -595,38 +606,15 @@ fn notes_on(engine: &BestEngine) -> Vec<String> {
 
 /// Publishes the objects and reductions that other processes add to the store, or added before this
 /// node started.
-async fn publish_store(records: Records) {
-    if let Err(error) = records.publish_store().await {
+async fn publish_store(cache: TeamCache) {
+    if let Err(error) = cache.publish_store().await {
         tracing::warn!(%error, "cannot publish the content of the store");
-    }
-}
-
-/// Signs with this node's key.
-struct NodeKey(Key);
-
-impl Signer for NodeKey {
-    fn sign(&self, bytes: &[u8]) -> [[u8; 32]; 2] {
-        self.0.sign(bytes)
-    }
-}
-
-/// Verifies with the peer's id, which is its key.
-struct PeerKeys;
-
-impl Verifier for PeerKeys {
-    fn verify(&self, peer: PeerId, bytes: &[u8], signature: &[[u8; 32]; 2]) -> bool {
-        Ed25519.verify(&peer.0, bytes, signature)
     }
 }
 
 /// Returns a different number each time.
 fn chance() -> u64 {
     RandomState::new().build_hasher().finish()
-}
-
-/// Returns a seed that differs between nodes.
-fn seed(own: PeerId) -> u64 {
-    u64::from_le_bytes(std::array::from_fn(|at| own.0[at]))
 }
 
 /// Logs an event of a lease that this node granted.

@@ -68,6 +68,12 @@ fn text() -> Vec<u8> {
     text
 }
 
+/// Returns the number of cores that this process may use.
+pub fn cores() -> u32 {
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    u32::try_from(cores).unwrap_or(u32::MAX)
+}
+
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc;

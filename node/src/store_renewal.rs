@@ -44,25 +44,28 @@ pub(crate) async fn serve(node: Node) {
     let is_building = || async { node.leasing().status().await.builds > 0 };
     let (store, room) = (node.store().clone(), node.transfers().room());
     let blocking = store.clone();
-    let marked = tokio::task::spawn_blocking(move || blocking.mark_session_renewable()).await;
+    let marked =
+        tokio::task::spawn_blocking(move || blocking.space().mark_session_renewable()).await;
     if let Ok(Err(error)) = marked {
         tracing::warn!(%error, "cannot declare that this node renews its store session");
     }
-    let requested_at = || store.space_requested_at();
+    let requested_at = || store.space().space_requested_at();
     repeat(is_building, requested_at, |why| renew(store.clone(), Arc::clone(room), why)).await;
 }
 
 /// Returns false if space was needed, and the store still exceeds its quota.
 async fn renew(store: Store, room: Arc<Room>, why: Why) -> bool {
     let renewed = tokio::task::spawn_blocking(move || {
-        let renew = || store.mark_used(room.held()).and_then(|()| store.renew(SystemTime::now()));
+        let renew = || {
+            store.closures().mark_used(room.held()).and_then(|()| store.renew(SystemTime::now()))
+        };
         renew()?;
         if why == Why::Due {
             return Ok(true);
         }
         // The second renewal releases the objects last used before the first.
         renew()?;
-        store.reduce_to(store.quota_bytes())
+        store.space().reduce_to(store.space().quota_bytes())
     });
     let renewed: Result<bool, StoreError> = renewed.await.unwrap_or(Ok(false));
     renewed.unwrap_or_else(|error| {
@@ -185,21 +188,22 @@ mod tests {
         let room = Arc::new(Room::new(store.clone(), None));
         let [program, other] = [b"program", b"another"].map(|it| store.put_bytes(it).unwrap());
         let entry = TreeEntry::File { name: ValueName(program), executable: true };
-        let tree = store.put_tree_value(&Tree::new([("a".to_owned(), entry)].into()).unwrap());
+        let tree =
+            store.trees().put_tree_value(&Tree::new([("a".to_owned(), entry)].into()).unwrap());
         let tree = tree.unwrap();
         let needed = [
-            store.tree_directory(tree).unwrap(),
+            store.trees().tree_directory(tree).unwrap(),
             store.executable_blob(program).unwrap(),
-            Store::relative_blob_path(program),
+            mesh_store::relative_blob_path(program),
         ];
         let lease = Arc::new(parking_lot::Mutex::new(BTreeSet::from([tree])));
         room.hold(&lease);
         let exists = |path: &std::path::PathBuf| home.path().join(path).exists();
         let collect = async || {
             renew(store.clone(), Arc::clone(&room), Why::SpaceNeeded).await;
-            store.gc(&GcOptions { quota_bytes: 0, dry_run: false }).unwrap()
+            store.space().gc(&GcOptions { quota_bytes: 0, dry_run: false }).unwrap()
         };
-        while exists(&Store::relative_blob_path(other)) {
+        while exists(&mesh_store::relative_blob_path(other)) {
             collect().await;
         }
         assert!(needed.iter().all(exists));

@@ -8,16 +8,15 @@ use std::path::{Path, PathBuf};
 
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
-use mesh_protocol::name::{Digest, Hasher, ThunkName, ValueName};
-use mesh_protocol::thunk::Thunk;
+use mesh_protocol::name::{Digest, Hasher, ValueName};
 use mesh_protocol::tree::{Tree, TreeEntry};
 
 use crate::Store;
 use crate::blob::FileForm;
+use crate::error::{Context, StoreError};
 use crate::gc::tree_size::own_bytes;
-use crate::store::error::{Context, StoreError};
-use crate::store::layout;
-use crate::store::options::ExportOptions;
+use crate::layout;
+use crate::options::ExportOptions;
 use crate::sys::files;
 use crate::sys::files::lacks_hard_links;
 use crate::sys::{self, Temporary};
@@ -34,18 +33,22 @@ const WATCHED_PATHS_MAX: usize = 128;
 /// First file of a materialised tree with each content and mode.
 type Linked = BTreeMap<(Digest, u32), PathBuf>;
 
-impl Store {
+/// The trees of a store: directories as objects, and on the disk.
+#[derive(Clone, Copy, Debug)]
+pub struct Trees<'a>(pub(crate) &'a Store);
+
+impl Trees<'_> {
     /// Stores a directory with everything below it, and returns the name of its tree.
     ///
     /// Symbolic links stay links. Files go through the stat cache. Sockets, pipes, devices, and
     /// names that are not UTF-8 are errors.
-    pub fn put_tree(&self, dir: &Path) -> Result<ValueName, StoreError> {
+    pub fn put_tree(self, dir: &Path) -> Result<ValueName, StoreError> {
         self.put_tree_at(dir, &BTreeSet::new(), 0)
     }
 
-    /// Like [`Store::put_tree`], but leaves out these paths, which begin with `dir`.
+    /// Like [`put_tree`](crate::Trees::put_tree), but leaves out these paths, which begin with `dir`.
     pub fn put_tree_without(
-        &self,
+        self,
         dir: &Path,
         without: &BTreeSet<PathBuf>,
     ) -> Result<ValueName, StoreError> {
@@ -53,7 +56,7 @@ impl Store {
     }
 
     fn put_tree_at(
-        &self,
+        self,
         dir: &Path,
         without: &BTreeSet<PathBuf>,
         depth: usize,
@@ -75,7 +78,7 @@ impl Store {
             } else if kind.is_symlink() {
                 TreeEntry::Symlink(read_link(&path)?)
             } else {
-                let file = self.name_file(&path)?;
+                let file = self.0.name_file(&path)?;
                 TreeEntry::File { name: file.name, executable: file.executable }
             };
             entries.insert(name, stored);
@@ -85,31 +88,25 @@ impl Store {
     }
 
     /// Stores a tree whose objects are in the store, or will be.
-    pub fn put_tree_value(&self, tree: &Tree) -> Result<ValueName, StoreError> {
+    pub fn put_tree_value(self, tree: &Tree) -> Result<ValueName, StoreError> {
         let bytes = tree.encode().map_err(|source| StoreError::form("the tree", source))?;
-        Ok(ValueName(self.put_bytes(&bytes)?))
+        Ok(ValueName(self.0.put_bytes(&bytes)?))
     }
 
     /// Reads a tree.
-    pub fn read_tree(&self, name: ValueName) -> Result<Tree, StoreError> {
+    pub fn read_tree(self, name: ValueName) -> Result<Tree, StoreError> {
         let digest = name.digest();
-        let bytes = self.read(digest, limits::TREE_BYTES)?;
+        let bytes = self.0.read(digest, limits::TREE_BYTES)?;
         Tree::decode(&bytes).map_err(|source| StoreError::form(name, source))
-    }
-
-    /// Reads a thunk.
-    pub fn read_thunk(&self, name: ThunkName) -> Result<Thunk, StoreError> {
-        let bytes = self.read(name.digest(), limits::THUNK_BYTES)?;
-        Thunk::decode(&bytes).map_err(|source| StoreError::form(name, source))
     }
 
     /// Exports a directory. Creates new files with mode 0644 or 0755. Existing directories are
     /// filled, and their other files stay.
-    pub fn export_tree(&self, name: ValueName, dest: &Path) -> Result<(), StoreError> {
+    pub fn export_tree(self, name: ValueName, dest: &Path) -> Result<(), StoreError> {
         self.export_tree_at(name, dest, 0)
     }
 
-    fn export_tree_at(&self, name: ValueName, dest: &Path, depth: usize) -> Result<(), StoreError> {
+    fn export_tree_at(self, name: ValueName, dest: &Path, depth: usize) -> Result<(), StoreError> {
         check_depth(dest, depth)?;
         let tree = self.read_tree(name)?;
         match fs::create_dir(dest) {
@@ -122,7 +119,7 @@ impl Store {
             match entry {
                 TreeEntry::File { name, executable } => {
                     let mode = if *executable { 0o755 } else { 0o644 };
-                    self.export(name.digest(), &path, &ExportOptions { mode, mtime: None })?;
+                    self.0.export(name.digest(), &path, &ExportOptions { mode, mtime: None })?;
                 }
                 TreeEntry::Directory(name) => self.export_tree_at(*name, &path, depth + 1)?,
                 TreeEntry::Symlink(target) => {
@@ -140,11 +137,11 @@ impl Store {
     /// `trees/<hex>`. It is created once, from hard links, and shared, so nobody may write to it.
     /// It can be the source of a bind mount, or the lower layer of an overlay. Its directories and
     /// links have the modification time of objects.
-    pub fn tree_directory(&self, name: ValueName) -> Result<PathBuf, StoreError> {
+    pub fn tree_directory(self, name: ValueName) -> Result<PathBuf, StoreError> {
         let digest = name.digest();
         let relative = layout::relative_tree_path(digest);
-        let path = self.inner().layout.path(&relative);
-        let blobs = &self.inner().blobs;
+        let path = self.0.inner().layout.path(&relative);
+        let blobs = &self.0.inner().blobs;
         let is_there = || blobs.touch(FileForm::Tree, digest) && path.is_dir();
         if is_there() && blobs.is_verified_tree(digest) {
             return Ok(relative);
@@ -163,19 +160,19 @@ impl Store {
             return Ok(relative);
         }
         // Create the directory again from the objects. A damaged object causes an error there.
-        sys::move_aside(&path, &self.inner().layout.tmp(), "tree-")?;
-        let temporary = Temporary::directory(&self.inner().layout.tmp())?;
+        sys::move_aside(&path, &self.0.inner().layout.tmp(), "tree-")?;
+        let temporary = Temporary::directory(&self.0.inner().layout.tmp())?;
         self.link_tree(name, temporary.path(), 0, &mut Linked::new())?;
         temporary.persist_unless_there(&path)?;
         blobs.touch(FileForm::Tree, digest);
         blobs.mark_verified_tree(digest, watched);
-        self.check_growth();
+        self.0.space().check_growth();
         Ok(relative)
     }
 
     /// Returns the paths whose times show most changes of a materialised tree: its directories and large files, or only
     /// its top if these are too many.
-    fn watched_paths(&self, name: ValueName, top: &Path) -> Result<Vec<PathBuf>, StoreError> {
+    fn watched_paths(self, name: ValueName, top: &Path) -> Result<Vec<PathBuf>, StoreError> {
         let (mut todo, mut watched) = (vec![(name, top.to_owned())], Vec::new());
         while let Some((name, dir)) = todo.pop() {
             for (entry_name, entry) in self.read_tree(name)?.entries() {
@@ -198,7 +195,7 @@ impl Store {
     /// Returns true if the files of a materialised tree match their names. Damaged objects go to
     /// quarantine.
     pub(crate) fn is_tree_intact(
-        &self,
+        self,
         name: ValueName,
         dir: &Path,
         depth: usize,
@@ -229,7 +226,7 @@ impl Store {
     }
 
     fn is_file_intact(
-        &self,
+        self,
         digest: Digest,
         executable: bool,
         path: &Path,
@@ -255,18 +252,18 @@ impl Store {
     }
 
     /// Returns the path of the checked object to which a file of a materialised tree is linked.
-    fn verified_source(&self, digest: Digest, executable: bool) -> Result<PathBuf, StoreError> {
+    fn verified_source(self, digest: Digest, executable: bool) -> Result<PathBuf, StoreError> {
         let relative = match executable {
-            true => self.executable_blob(digest)?,
-            false => self.checked_blob(digest)?,
+            true => self.0.executable_blob(digest)?,
+            false => self.0.checked_blob(digest)?,
         };
-        Ok(self.inner().layout.path(relative))
+        Ok(self.0.inner().layout.path(relative))
     }
 
     /// Fills a directory with links to the objects of a tree. A second file with the same content is copied,
     /// because programs would take two links to one object for one file. So is a file with permissions of its own.
     fn link_tree(
-        &self,
+        self,
         name: ValueName,
         dir: &Path,
         depth: usize,
@@ -313,12 +310,12 @@ impl Store {
             }
         }
         let made = fs::symlink_metadata(dir).with_path("look at", dir)?;
-        self.inner().blobs.growth.add_file(own_bytes(&made));
+        self.0.inner().blobs.growth.add_file(own_bytes(&made));
         sys::set_object_mtime(dir)
     }
 
-    fn link_object(&self, digest: Digest, executable: bool, path: &Path) -> Result<(), StoreError> {
-        let blobs = &self.inner().blobs;
+    fn link_object(self, digest: Digest, executable: bool, path: &Path) -> Result<(), StoreError> {
+        let blobs = &self.0.inner().blobs;
         if executable {
             // The twin may outlast its object.
             blobs.present(digest)?;
@@ -338,10 +335,10 @@ impl Store {
         }
     }
 
-    fn copy_object(&self, digest: Digest, mode: u32, path: &Path) -> Result<(), StoreError> {
-        self.inner().blobs.growth.add_file(digest.length);
+    fn copy_object(self, digest: Digest, mode: u32, path: &Path) -> Result<(), StoreError> {
+        self.0.inner().blobs.growth.add_file(digest.length);
         let options = ExportOptions { mode, mtime: Some(sys::object_mtime()) };
-        self.inner().blobs.export(digest, path, &options)
+        self.0.inner().blobs.export(digest, path, &options)
     }
 }
 

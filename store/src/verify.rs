@@ -8,10 +8,10 @@ use mesh_protocol::name::{Digest, ValueName};
 use crate::Store;
 use crate::blob::{CheckResult, FileForm};
 use crate::durability::recovery::for_each_object;
+use crate::error::{Context, StoreError};
 use crate::gc::{session, tree_size};
+use crate::layout;
 use crate::memo::tables::Table;
-use crate::store::error::{Context, StoreError};
-use crate::store::layout;
 use crate::sys;
 
 /// Progress of a verification.
@@ -78,11 +78,15 @@ struct Candidate {
     length: u64,
 }
 
-impl Store {
+/// The checks and the statistics of a store.
+#[derive(Clone, Copy, Debug)]
+pub struct Health<'a>(pub(crate) &'a Store);
+
+impl Health<'_> {
     /// Hashes every object, and moves damaged ones to quarantine. They count as missing then, and
     /// are created again when needed. Removes damaged materialised trees, too.
     pub fn verify(
-        &self,
+        self,
         progress: &mut dyn FnMut(VerifyProgress),
     ) -> Result<VerifyReport, StoreError> {
         let candidates = self.candidates()?;
@@ -107,14 +111,14 @@ impl Store {
 
     /// Makes this process verify every object and extracted tree again before its next use, and creates the
     /// directories of the store that have vanished.
-    pub fn doubt_verified(&self) {
-        self.inner().blobs.forget_verified();
+    pub fn doubt_verified(self) {
+        self.0.inner().blobs.forget_verified();
         // The next use of such a directory reports the error.
-        let _ = self.inner().layout.make_directories();
+        let _ = self.0.inner().layout.make_directories();
     }
 
-    fn verify_one(&self, file: &Candidate, report: &mut VerifyReport) -> Result<(), StoreError> {
-        let inner = self.inner();
+    fn verify_one(self, file: &Candidate, report: &mut VerifyReport) -> Result<(), StoreError> {
+        let inner = self.0.inner();
         let Some(digest) = file.digest else {
             sys::move_aside(&file.path, &inner.layout.path("quarantine"), "stray-")?;
             report.strays += 1;
@@ -129,13 +133,15 @@ impl Store {
     }
 
     /// Returns the number of trees that were removed.
-    fn verify_trees(&self) -> Result<u64, StoreError> {
-        let (layout, mut removed) = (&self.inner().layout, 0);
+    fn verify_trees(self) -> Result<u64, StoreError> {
+        let (layout, mut removed) = (&self.0.inner().layout, 0);
         let top = layout.path("trees");
         for entry in fs::read_dir(&top).with_path("list", &top)? {
             let path = entry.with_path("list", &top)?.path();
             let name = path.file_name().and_then(|name| name.to_str()?.parse().ok()).map(ValueName);
-            if !name.is_some_and(|name| self.is_tree_intact(name, &path, 0).unwrap_or(false)) {
+            if !name
+                .is_some_and(|name| self.0.trees().is_tree_intact(name, &path, 0).unwrap_or(false))
+            {
                 sys::move_aside(&path, &layout.tmp(), "tree-")?;
                 removed += 1;
             }
@@ -143,10 +149,10 @@ impl Store {
         Ok(removed)
     }
 
-    fn candidates(&self) -> Result<Vec<Candidate>, StoreError> {
+    fn candidates(self) -> Result<Vec<Candidate>, StoreError> {
         let mut candidates = Vec::new();
         for (top, form) in [("blobs", FileForm::Blob), ("exec", FileForm::Executable)] {
-            let top = self.inner().layout.path(top);
+            let top = self.0.inner().layout.path(top);
             for_each_object(&top, None, &mut |prefix, path, metadata| {
                 let rest = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
                 let digest = layout::digest_of_entry(prefix, rest);
@@ -159,8 +165,8 @@ impl Store {
     }
 
     /// Returns statistics of the store. Looks up the metadata of every file once.
-    pub fn stats(&self) -> Result<StoreStats, StoreError> {
-        let layout = &self.inner().layout;
+    pub fn stats(self) -> Result<StoreStats, StoreError> {
+        let layout = &self.0.inner().layout;
         let mut stats = StoreStats::default();
         for_each_object(&layout.path("blobs"), None, &mut |_, _, metadata| {
             stats.blobs += 1;
@@ -179,12 +185,12 @@ impl Store {
         }
         stats.quarantined = count(&layout.path("quarantine"))?;
         stats.sessions = session::find_live_sessions(layout, None)?.count;
-        stats.pins = self.pins()?.len() as u64;
-        self.inner().memo.for_each(Table::Reductions, &mut |entry| {
+        stats.pins = self.0.pins()?.len() as u64;
+        self.0.inner().memo.for_each(Table::Reductions, &mut |entry| {
             stats.reductions += u64::from(!entry.is_revocation());
             Ok(())
         })?;
-        (stats.log_bytes, stats.index) = self.inner().memo.describe()?;
+        (stats.log_bytes, stats.index) = self.0.inner().memo.describe()?;
         Ok(stats)
     }
 }

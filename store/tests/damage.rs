@@ -44,11 +44,11 @@ impl StorePaths {
     }
 
     fn blob(&self, bytes: &[u8]) -> PathBuf {
-        self.root.join(Store::relative_blob_path(Digest::of(bytes)))
+        self.root.join(mesh_store::relative_blob_path(Digest::of(bytes)))
     }
 
     fn twin(&self) -> PathBuf {
-        let blob = Store::relative_blob_path(Digest::of(ONE));
+        let blob = mesh_store::relative_blob_path(Digest::of(ONE));
         self.root.join("exec").join(blob.strip_prefix("blobs").unwrap())
     }
 
@@ -92,8 +92,8 @@ fn fill(root: &Path) {
     for bytes in [ONE, TWO, b""] {
         store.put_bytes(bytes).unwrap();
     }
-    let tree = store.put_tree_value(&tree()).unwrap();
-    store.tree_directory(tree).unwrap();
+    let tree = store.trees().put_tree_value(&tree()).unwrap();
+    store.trees().tree_directory(tree).unwrap();
     store.pin(Digest::of(TWO), "kept").unwrap();
     store.note_puts(&[Digest::of(ONE)]).unwrap();
     // Enough for the index to get files.
@@ -307,13 +307,13 @@ fn check_damage((what, damage, outcome): (&str, Damage, Outcome)) {
     drop(store);
     // The damage is repaired only once.
     let store = open(&paths.root).unwrap();
-    assert_eq!(store.verify(&mut |_| {}).unwrap().corrupt, [], "{what}");
+    assert_eq!(store.health().verify(&mut |_| {}).unwrap().corrupt, [], "{what}");
     check(&store, outcome, what);
     // Missing data can be created again.
     for bytes in [ONE, TWO, b""] {
         store.put_bytes(bytes).unwrap();
     }
-    store.put_tree_value(&tree()).unwrap();
+    store.trees().put_tree_value(&tree()).unwrap();
     store.record(&reduction()).unwrap();
     store.pin(Digest::of(TWO), "kept").unwrap();
     check(&store, Whole, what);
@@ -336,7 +336,7 @@ fn check(store: &Store, outcome: Outcome, what: &str) {
     }
     assert!(is_right_twin(store), "{what}");
     let tree = ValueName(Digest::of(&tree().encode().unwrap()));
-    let directory = store.root().join(store.tree_directory(tree).unwrap());
+    let directory = store.root().join(store.trees().tree_directory(tree).unwrap());
     assert_eq!(fs::read(directory.join("data")).unwrap(), TWO, "{what}");
     assert_eq!(fs::read(directory.join("program")).unwrap(), ONE, "{what}");
     if outcome == Whole {

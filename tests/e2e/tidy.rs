@@ -9,13 +9,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use self::imports::Imports;
-use self::shape::Faults;
 
 /// Maximum length of a source file, in lines.
 const LINES_MAX: usize = 800;
-
-/// List of the import cycles and the large types that are tolerated.
-const KNOWN_FAULTS: &str = "tests/e2e/tidy/known-faults";
 
 /// Entries that the root of the source tree may have, in addition to dotfiles.
 const TOP_LEVEL: &[&str] = &[
@@ -143,30 +139,32 @@ fn the_recorder_has_layers_and_no_ring() {
     assert_eq!(imports.ring(), None, "move what these modules share into one of its own");
 }
 
-/// `MESH_TESTS_UPDATE=1` removes the mended faults from the list. It adds none, unless it finds no list.
 #[test]
-fn import_cycles_and_large_types_only_shrink() {
-    let (files, mut found) = (files(), Faults::default());
-    members().iter().for_each(|member| found.add_crate(member, &sources_of(member, &files)));
-    let (path, updates) =
-        (root().join(KNOWN_FAULTS), std::env::var_os("MESH_TESTS_UPDATE").is_some());
-    if updates && !path.exists() {
-        fs::write(&path, found.to_string()).unwrap();
-    }
-    let known = Faults::parse(&read(KNOWN_FAULTS).unwrap());
-    let new = found.beyond(&known).join("\n");
+fn no_modules_import_each_other_and_no_type_is_large() {
+    let files = files();
+    let of_member = |member: &String| shape::faults(member, &sources_of(member, &files));
+    let found = Vec::from_iter(members().iter().flat_map(of_member)).join("\n");
     assert!(
-        new.is_empty(),
-        "move what the modules of a cycle share into one of its own, and split a large type:\n{new}"
+        found.is_empty(),
+        "move what the modules of a cycle share into one of its own, and split a large type:\n{found}"
     );
-    if updates {
-        return fs::write(&path, found.to_string()).unwrap();
+}
+
+#[test]
+fn only_migrations_name_a_release() {
+    let is_source = |path: &&PathBuf| {
+        let text = path.to_string_lossy();
+        text.ends_with(".rs") && !text.contains("migrate") && !text.contains("tests")
+    };
+    for path in files().iter().filter(is_source) {
+        let text = read(path).unwrap_or_default();
+        let code =
+            text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default().to_lowercase();
+        for release in ["0.1.0", "0.2.0", "0.3.0", "0.4.0"] {
+            let named = code.match_indices(release).find(|(at, _)| code[..*at].ends_with(' '));
+            assert_eq!(named, None, "{}: convert old data in a module `migrate`", path.display());
+        }
     }
-    let mended = known.beyond(&found).join("\n");
-    assert!(
-        mended.is_empty(),
-        "these have shrunk; run this test with MESH_TESTS_UPDATE=1:\n{mended}"
-    );
 }
 
 #[test]
@@ -183,7 +181,7 @@ fn commands_hand_over_work_only_through_a_session() {
             found.push(path);
         }
     }
-    assert_eq!(found, [Path::new("cli/runner/src/session.rs")]);
+    assert_eq!(found, [Path::new("cli/runner/src/session/mod.rs")]);
 }
 
 #[test]

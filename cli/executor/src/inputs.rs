@@ -113,7 +113,7 @@ impl Inputs {
         (entries.len() == count).ok_or_else(|| wrong("it has a name twice"))?;
         let tree = Tree::new(entries).map_err(|it| wrong(&it.to_string()))?;
         let translated = Translated {
-            tree: self.blobs.0.put_tree_value(&tree).map_err(failure::of)?,
+            tree: self.blobs.0.trees().put_tree_value(&tree).map_err(failure::of)?,
             depth,
             entries: total,
         };

@@ -101,7 +101,7 @@ impl Executor {
             tokio::time::sleep(limits::RELIANCE).await;
             self.executions.forget_inputs();
             self.blobs.0.renew(SystemTime::now()).map_err(io::Error::other)?;
-            self.blobs.0.collect_in_background();
+            self.blobs.0.space().collect_in_background();
         }
     }
 

@@ -119,8 +119,10 @@ impl<C: Caller> Work for Command<C> {
             Attempts { command, options, recorder, end: None, place, started, time, turn };
         async move {
             while attempts.end.is_none()
-                && let Some(place) =
-                    attempts.turn.place(|| crate::reporter::texts(&attempts.command.words)).await
+                && let Some(place) = attempts
+                    .turn
+                    .place(|| crate::session::reporter::texts(&attempts.command.words))
+                    .await
             {
                 (attempts.place, attempts.started) = (place, SystemTime::now());
                 attempts = caller.attempt(place, attempts).await?;

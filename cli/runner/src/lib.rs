@@ -11,16 +11,13 @@
 mod action;
 mod command;
 mod deferring;
-mod elsewhere;
 mod experience;
 mod item;
 mod replacing;
-mod reporter;
 mod runner;
 mod session;
 mod team;
 pub mod test;
-mod turn;
 pub mod workers;
 pub mod xargs;
 
@@ -31,6 +28,5 @@ pub use item::{Items, Part};
 pub use mesh_node::driver::Place;
 pub use mesh_protocol::sched::offload::{Need, OffloadPolicy, Reach};
 pub use runner::{Finished, Runner, Task};
-pub use session::{Session, SessionOptions, ThunkOptions, Work};
+pub use session::{Ran, Session, SessionOptions, ThunkOptions, Turn, Work};
 pub use team::recorder;
-pub use turn::{Ran, Turn};

@@ -55,7 +55,7 @@ impl Reruns {
             withdraw(&self.home, &self.store, &[run])?;
         }
         // Other members must not learn the name of a private step.
-        if new.or(old).is_some_and(|it| self.store.readers_of(&it).is_some()) {
+        if new.or(old).is_some_and(|it| self.store.steps().readers_of(&it).is_some()) {
             // Without a node, nobody can be asked.
             let _ = ask(&self.home, &Request::WithdrawOtherResults(thunk));
         }

@@ -24,18 +24,23 @@ pub(crate) struct ThroughNode(pub(crate) PathBuf, pub(crate) Arc<Rule>);
 
 impl Exchange for ThroughNode {
     fn find(&self, name: ThunkName) -> Vec<Published> {
-        let Ok(Some(Reply::Results(all))) = ask(&self.0, &Request::FindResults(name)) else {
+        let audience = &self.1.audience;
+        let Ok(Some(Reply::Results(all))) =
+            ask(&self.0, &Request::FindResults(name, audience.readers()))
+        else {
             return Vec::new();
         };
-        let accepted = all.into_iter().filter(|(peer, name, ticket, _)| {
-            self.1.audience.accepts_results_of(*peer, name, *ticket)
-        });
-        accepted.map(|(peer, member, _, object)| Published { peer, member, object }).collect()
+        let accepted = all
+            .into_iter()
+            .filter(|it| audience.accepts_results_of(it.builder, &it.name, it.ticket));
+        accepted
+            .map(|it| Published { holders: it.holders, member: it.name, object: it.object })
+            .collect()
     }
 
     fn fetch(&self, result: &Published, objects: &[Digest]) -> bool {
         objects.chunks(limits::STORED_NAMES).all(|some| {
-            let request = Request::FetchFrom(result.peer, some.to_vec());
+            let request = Request::FetchFrom(result.holders.clone(), some.to_vec());
             matches!(ask(&self.0, &request), Ok(Some(Reply::Done)))
         })
     }
@@ -44,11 +49,14 @@ impl Exchange for ThroughNode {
         withdraw(&self.0, store, marks).map(drop)
     }
 
-    fn announce(&self, name: ThunkName, is_urgent: bool) {
-        // A node that starts later finds the results in the store.
-        let _ = ask(&self.0, &Request::PublishResults { name, is_urgent });
-        if is_urgent {
-            let _ = ask(&self.0, &Request::ShareResults(name, self.1.audience.readers()));
+    fn announce(&self, store: &Store, name: ThunkName) {
+        let readers = self.1.audience.readers();
+        if !matches!(
+            ask(&self.0, &Request::ShareResults(name, readers.clone())),
+            Ok(Some(Reply::Done))
+        ) {
+            // Without this note, the next node only answers for them, and sends no copies.
+            let _ = store.copies().note_unattested(name, &readers);
         }
     }
 }

@@ -9,8 +9,8 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt as _;
 
+use mesh_node::cache::Imports;
 use mesh_node::net::membership::Membership;
-use mesh_node::records::Imports;
 use mesh_protocol::codec::Message as _;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
@@ -65,7 +65,7 @@ pub(crate) fn save(store: &Store, args: &SaveArgs) -> Result<(), CliError> {
 fn choose(store: &Store, bytes_max: u64) -> Result<(Vec<Saved>, BTreeSet<RunMark>), CliError> {
     let mut all = Vec::new();
     store.for_each_reduction(&mut |it| {
-        let is_shared = store.readers_of(&it).is_some() && it.unconfirmed_by().is_none();
+        let is_shared = store.steps().readers_of(&it).is_some() && it.unconfirmed_by().is_none();
         let used = it.values().map(|name| last_use(store, name.digest())).min().flatten();
         let is_of_thunk = !is_name_of_results(it.thunk) && !is_of_command(&it);
         all.extend(used.filter(|_| is_shared && is_of_thunk).map(|used| (used, it)));
@@ -81,7 +81,8 @@ fn choose(store: &Store, bytes_max: u64) -> Result<(Vec<Saved>, BTreeSet<RunMark
         if is_key && !runs.contains(&RunMark::of(&result)) {
             continue;
         }
-        let mut objects = store.reachable_objects(result.values().map(Digest::from).collect())?;
+        let mut objects =
+            store.closures().reachable_objects(result.values().map(Digest::from).collect())?;
         objects.retain(|object| !known.contains(object));
         let Ok(reduction) = result.encode() else { continue };
         let builder = store.copies().builder_of(&result)?;
@@ -114,7 +115,7 @@ fn is_of_command(reduction: &Reduction) -> bool {
 
 /// Returns `None` if the store lacks the object.
 fn last_use(store: &Store, object: Digest) -> Option<(i64, i64)> {
-    let found = store.root().join(Store::relative_blob_path(object)).metadata().ok()?;
+    let found = store.root().join(mesh_store::relative_blob_path(object)).metadata().ok()?;
     Some((found.atime(), found.atime_nsec()))
 }
 
@@ -185,7 +186,7 @@ fn read(store: &Store, file: impl Read, imports: &Imports, runs: &mut Runs) -> i
     if entries.next().transpose()?.is_none_or(|first| *first.path_bytes() != *FORMAT.as_bytes()) {
         return Err(damaged("it is no archive of this version of mesh"));
     }
-    let (mut room, mut builder) = (store.quota_bytes(), None);
+    let (mut room, mut builder) = (store.space().quota_bytes(), None);
     for entry in entries {
         let mut entry = entry?;
         let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
@@ -208,8 +209,8 @@ fn read(store: &Store, file: impl Read, imports: &Imports, runs: &mut Runs) -> i
             continue;
         }
         let reduction = Reduction::decode(&bytes).ok().filter(|_| Digest::of(&bytes) == digest);
-        let reduction =
-            reduction.filter(|it| store.is_complete(it) && !is_name_of_results(it.thunk));
+        let reduction = reduction
+            .filter(|it| store.closures().is_complete(it) && !is_name_of_results(it.thunk));
         let reduction = reduction.ok_or_else(|| damaged("a result is damaged"))?;
         let builder = builder.take();
         if !imports.admits(&reduction, builder.as_ref()) {

@@ -131,7 +131,6 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
         targets: None,
         resources: ExecutionResources { prefer, ..settings.resources() },
         bind: settings.bind.value,
-        map_paths: settings.map_paths.value.is_on(),
         rerun: config::must_rerun(),
         service: None,
         sandbox: settings.sandbox(),

@@ -5,8 +5,8 @@ use std::fs::File;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use mesh_node::cache::forget_with_users;
 use mesh_node::control::{self, Request};
-use mesh_node::records::forget_with_users;
 use mesh_protocol::name::{Digest, ObjectName, ThunkName, ValueName};
 use mesh_protocol::records::is_name_of_results;
 use mesh_protocol::wire::copies::RunMark;
@@ -146,7 +146,9 @@ fn makers_of_directories(
         for thunk in Topic::Output(directory).thunks_in(store)? {
             let outputs =
                 store.find_recorded(thunk)?.into_iter().flat_map(|it| it.outputs.into_values());
-            let all = store.reachable_objects(outputs.map(|it| it.object().digest()).collect())?;
+            let all = store
+                .closures()
+                .reachable_objects(outputs.map(|it| it.object().digest()).collect())?;
             names.extend(all.contains(&content).then_some(thunk));
         }
     }

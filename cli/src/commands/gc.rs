@@ -20,12 +20,12 @@ pub(crate) fn run(args: &GcArgs) -> Result<(), CliError> {
     let store = open_store()?;
     let options = GcOptions { quota_bytes, dry_run: args.dry_run };
     let results = match args.clear {
-        true => store.clear_memo(args.dry_run)?,
+        true => store.space().clear_memo(args.dry_run)?,
         false => 0,
     };
-    let mut report = store.gc(&options)?;
-    if !args.dry_run && report.excess_bytes > 0 && store.wait_for_space(RELEASE_TIMEOUT)? {
-        let more = store.gc(&options)?;
+    let mut report = store.space().gc(&options)?;
+    if !args.dry_run && report.excess_bytes > 0 && store.space().wait_for_space(RELEASE_TIMEOUT)? {
+        let more = store.space().gc(&options)?;
         report = GcReport {
             removed: report.removed + more.removed,
             removed_bytes: report.removed_bytes + more.removed_bytes,

@@ -41,7 +41,9 @@ pub(crate) fn run(store: &Store, args: &GetArgs) -> Result<(), CliError> {
             return Err(CliError::new(exit::USAGE, text).hint("name a new directory instead of -"));
         }
         // Fails if the directory exists, so that two trees never mix.
-        return new_directory::create(&args.path, |made| Ok(store.export_tree(name, made)?));
+        return new_directory::create(&args.path, |made| {
+            Ok(store.trees().export_tree(name, made)?)
+        });
     }
     if is_stream(&args.path) {
         return cat::print(store, name.digest());

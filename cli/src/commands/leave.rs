@@ -6,7 +6,7 @@ use mesh_node::control::{ServeError, with_home_locked};
 use mesh_node::net::membership::Membership;
 use mesh_node::net::swarm;
 use mesh_node::owner::{self, credit};
-use mesh_node::{records, submissions};
+use mesh_node::{cache, submissions};
 use mesh_protocol::wire::admission::Roles;
 use mesh_store::Store;
 use mesh_store::gc::GcOptions;
@@ -36,7 +36,7 @@ pub(crate) fn run(args: &LeaveArgs) -> Result<(), CliError> {
     let (notified, is_shared, removed) = with_home_locked(&home, || {
         // Read again, because the node may have saved changes before it ended.
         let last = Membership::open(&home)?;
-        let is_shared = last.as_ref().is_some_and(|it| it.may_be_shared(it.place()));
+        let is_shared = last.as_ref().is_some_and(|it| it.annex().may_be_shared(it.place()));
         // A farewell would end the membership of the other machine too.
         let notified = last.filter(|_| !is_shared).map_or(0, notify_members);
         Membership::leave(&home)?;
@@ -66,6 +66,7 @@ fn remove_data_of_others(
     args: &LeaveArgs,
 ) -> Result<(), CliError> {
     let store = open_store()?;
+    cache::migrate::migrate(home, &store)?;
     let directory = home.join(submissions::DIRECTORY);
     let jobs = submissions::remove_jobs_of_others(&directory, &store, membership.own())
         .map_err(|error| CliError::new(exit::IO, error))?;
@@ -73,14 +74,9 @@ fn remove_data_of_others(
         membership.certificate().is_some_and(|it| !it.member.grant.roles.include(Roles::SUBMITTER));
     let had_guests = jobs > 0
         || only_works
-        || records::has_copies_of_others(home, membership.own())
+        || cache::has_copies_of_others(home, membership.own())
         || credit::read(home).map_or(true, |it| it.has_had_guests());
-    let mut files = vec![
-        home.join(records::KEPT_FILE),
-        home.join(records::COPIES_FILE),
-        home.join(owner::DIRECTORY).join(owner::PAUSE_FILE),
-        credit::path(home),
-    ];
+    let mut files = vec![home.join(owner::DIRECTORY).join(owner::PAUSE_FILE), credit::path(home)];
     if had_guests && !args.keep_store {
         empty(&store)?;
         // The log has their commands.
@@ -98,8 +94,8 @@ fn empty(store: &Store) -> Result<(), CliError> {
     let pins = store.pins()?;
     let mut own = store.puts()?.into_iter().filter(|object| !pins.contains_key(object));
     own.try_for_each(|object| store.pin(object, PIN_NOTE))?;
-    let results = store.clear_memo(false)?;
-    let report = store.gc(&GcOptions { quota_bytes: 0, dry_run: false })?;
+    let results = store.space().clear_memo(false)?;
+    let report = store.space().gc(&GcOptions { quota_bytes: 0, dry_run: false })?;
     let mut protected = store.pins()?.into_iter().filter(|(_, note)| note == PIN_NOTE);
     protected.try_for_each(|(object, _)| store.unpin(object))?;
     stderr::note!(

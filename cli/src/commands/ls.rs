@@ -15,7 +15,7 @@ pub(crate) fn run(store: &Store, args: &LsArgs) -> Result<(), CliError> {
 }
 
 fn list(store: &Store, tree: ValueName, below: &str, args: &LsArgs) -> Result<(), CliError> {
-    for (name, entry) in store.read_tree(tree)?.entries() {
+    for (name, entry) in store.trees().read_tree(tree)?.entries() {
         let path = format!("{below}{name}");
         if args.json {
             print_line(serde_json::json!({ "path": path, "entry": entry }))?;

@@ -54,7 +54,7 @@ impl<'a> OutputWriter<'a> {
     ) -> Result<(), CliError> {
         let is_in_place = match entry {
             TreeEntry::Directory(name) if path.is_dir() => {
-                let tree = self.store.read_tree(*name)?;
+                let tree = self.store.trees().read_tree(*name)?;
                 return tree
                     .entries()
                     .try_for_each(|(below, it)| self.check_entry(it, &path.join(below), since));
@@ -120,7 +120,7 @@ impl<'a> OutputWriter<'a> {
 
     /// Writes the entries of a directory, and removes inputs that the command removed from it.
     fn fill(&self, name: ValueName, path: &Path, given: Option<&Tree>) -> Result<(), CliError> {
-        let tree = self.store.read_tree(name)?;
+        let tree = self.store.trees().read_tree(name)?;
         for (entry_name, entry) in tree.entries() {
             let path = path.join(entry_name);
             let before = self.given(&path).or_else(|| given?.get(entry_name).cloned());
@@ -151,7 +151,9 @@ impl<'a> OutputWriter<'a> {
                     made => made.map_err(CliError::io(path))?,
                 }
                 let before = match before {
-                    Some(TreeEntry::Directory(before)) => Some(self.store.read_tree(*before)?),
+                    Some(TreeEntry::Directory(before)) => {
+                        Some(self.store.trees().read_tree(*before)?)
+                    }
                     _ => None,
                 };
                 self.fill(*name, path, before.as_ref())
@@ -175,7 +177,7 @@ impl<'a> OutputWriter<'a> {
             }
             TreeEntry::Directory(name) => {
                 if is_directory(path) {
-                    for (entry_name, entry) in self.store.read_tree(*name)?.entries() {
+                    for (entry_name, entry) in self.store.trees().read_tree(*name)?.entries() {
                         self.remove(entry, &path.join(entry_name))?;
                     }
                     tolerating(io::ErrorKind::DirectoryNotEmpty, fs::remove_dir(path))
@@ -208,12 +210,12 @@ impl<'a> OutputWriter<'a> {
             let Some(TreeEntry::Directory(mut name)) = self.given(outer) else { continue };
             let below = path.strip_prefix(outer).unwrap_or(Path::new(""));
             for component in below.iter().filter_map(|component| component.to_str()) {
-                match self.store.read_tree(name)?.get(component) {
+                match self.store.trees().read_tree(name)?.get(component) {
                     Some(TreeEntry::Directory(inner)) => name = *inner,
                     _ => return Ok(None),
                 }
             }
-            return Ok(Some(self.store.read_tree(name)?));
+            return Ok(Some(self.store.trees().read_tree(name)?));
         }
         Ok(None)
     }

@@ -28,7 +28,8 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
     };
     let suspicions = suspicions()?;
     let details = members::details()?.unwrap_or_default();
-    let by_peer: ByPeer = details.members.iter().map(|member| (member.peer, member)).collect();
+    let by_peer: ByPeer =
+        details.membership.members.iter().map(|member| (member.peer, member)).collect();
     if args.json {
         return print_line(json(&peers, &details, &by_peer, &suspicions));
     }
@@ -47,14 +48,14 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
         let absent = counted(absent, "absent member");
         stderr::note!("the list omits {absent}; --json has the reasons");
     }
-    details.warnings.iter().for_each(|it| stderr::note!("warning: {it}"));
+    details.membership.warnings.iter().for_each(|it| stderr::note!("warning: {it}"));
     Ok(())
 }
 
 type ByPeer<'a> = BTreeMap<PeerId, &'a MemberDetails>;
 
 fn absent(details: &Details) -> impl Iterator<Item = &MemberDetails> {
-    details.members.iter().filter(|member| member.presence == Presence::Absent)
+    details.membership.members.iter().filter(|member| member.presence == Presence::Absent)
 }
 
 /// Returns the state of a member, and the reason if it is away. The details may be a moment younger than the list.
@@ -75,7 +76,8 @@ fn state<'a>(
 /// Returns the way to a connected member.
 fn route(member: &MemberInfo, own: Option<&MemberDetails>, all: &Details) -> Option<&'static str> {
     own.filter(|it| member.is_connected && it.presence == Presence::Connected)?;
-    let is_relayed = all.reach.as_ref().is_some_and(|it| it.relayed.contains(&member.peer));
+    let is_relayed =
+        all.membership.reach.as_ref().is_some_and(|it| it.relayed.contains(&member.peer));
     Some(if is_relayed { "relayed" } else { "direct" })
 }
 
@@ -150,7 +152,7 @@ fn json(
             "suspicion": suspicions.get(&member.peer),
         })
     };
-    let reach = all.reach.as_ref().map(|reach| {
+    let reach = all.membership.reach.as_ref().map(|reach| {
         serde_json::json!({
             "hidden": reach.is_hidden,
             "seen_at": reach.seen_at,
@@ -165,8 +167,8 @@ fn json(
         "name": peers.name,
         "listening": peers.listening,
         "reach": reach,
-        "expires_s": all.expires_s,
-        "warnings": all.warnings,
+        "expires_s": all.membership.expires_s,
+        "warnings": all.membership.warnings,
         "absent": absent(all).map(gone).collect::<Vec<_>>(),
         "members": peers.members.iter().map(member).collect::<Vec<_>>(),
     })

@@ -79,7 +79,7 @@ fn put(
             let file = one_line(&file.to_string_lossy());
             stderr::note!("left out {file}, which is private; --private includes it");
         }
-        return Ok(store.put_tree_without(path, &private.into_iter().collect())?);
+        return Ok(store.trees().put_tree_without(path, &private.into_iter().collect())?);
     }
     Ok(store.name_file(path)?.name)
 }

@@ -118,7 +118,7 @@ impl Reliance {
     /// Returns `None` if no node answers.
     fn look(&self, has_reused: bool) -> Option<Settlement> {
         let details = self.audience.accepts_unconfirmed().then(members::details)?.ok()??;
-        details.reach.as_ref()?;
+        details.membership.reach.as_ref()?;
         let matters = |it: &&Withdrawal| {
             it.removed.is_none_or(|removed| removed >= self.since)
                 && (has_reused || it.builds.iter().any(|it| it.project == self.audience.project))

@@ -167,7 +167,7 @@ impl InputCheck {
         }
         // A tree that is invalid or nested too deeply is an error of the thunk, which its run reports.
         let Some(depth) = depth.filter(|depth| *depth < limits::TREE_DEPTH) else { return };
-        let Ok(tree) = self.store.read_tree(value) else { return };
+        let Ok(tree) = self.store.trees().read_tree(value) else { return };
         for (_, entry) in tree.entries() {
             match entry {
                 TreeEntry::File { name, .. } => self.find_missing(*name, None, search),

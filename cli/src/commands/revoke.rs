@@ -66,7 +66,7 @@ fn revoke_member(revoked: PeerId, admin: &str) -> Result<(), CliError> {
     let mut excluded = before;
     excluded.retain(|it| it.peer != revoked && !after.contains_key(&it.peer));
     excluded.retain(|MemberInfo { peer, name, is_ephemeral, .. }| {
-        let is_admitted = *is_ephemeral || membership.as_ref().is_none_or(|it| it.has_sponsor(*peer, revoked));
+        let is_admitted = *is_ephemeral || membership.as_ref().is_none_or(|it| it.annex().has_sponsor(*peer, revoked));
         if !is_admitted {
             stderr::note!("{name} ({peer}) is away until it meets an admin, because {admin} had renewed its certificate");
         }

@@ -87,13 +87,13 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
     let is_unconfirmed = store.trust().accepts_unconfirmed()
         && result.run.exit == Exit::Code(0)
         && store.find_recorded(thunk)?.is_none_or(|it| it.unconfirmed_by().is_some());
-    let owners = store.owners_of_step(thunk, None);
+    let owners = store.steps().owners_of_step(thunk, None);
     for output in &planned.outputs {
         result
             .outputs
             .get(&output.tag)
             .iter()
-            .for_each(|it| store.own_output(it, &output.path, &owners));
+            .for_each(|it| store.steps().own_output(it, &output.path, &owners));
     }
     let written =
         write_outputs(&OutputWriter::new(store, &planned.thunk, umask), &planned, &result, started);
@@ -158,7 +158,7 @@ pub(super) fn put(
     store.put_bytes(&bytes)?;
     let mut inquiry = store.privacy().inquiry();
     let owners = inquiry.of_process();
-    store.own_step(&mut inquiry, (thunk, &planned.thunk), owners);
+    store.steps().own_step(&mut inquiry, (thunk, &planned.thunk), owners);
     for UndeclaredPath { variable, path } in &planned.undeclared_paths {
         note(format!(
             "{variable} names {path}, which the command cannot see; add it with -i {path}"

@@ -19,9 +19,9 @@ pub(crate) fn run(args: &StatsArgs) -> Result<(), CliError> {
     let config = config.clone().with_choices(&join).unwrap_or(config);
     let cap_bytes = JoinSettings::of(&config, &join).disk.value.0.unwrap_or(u64::MAX);
     let store = with_store(|store| {
-        let stats = store.stats()?;
+        let stats = store.health().stats()?;
         let bytes = stats.blob_bytes + stats.derived_bytes;
-        Ok(StoreSize { bytes, quota_bytes: store.quota_bytes().min(cap_bytes) })
+        Ok(StoreSize { bytes, quota_bytes: store.space().quota_bytes().min(cap_bytes) })
     })?;
     let credit = CreditReport::of(&home::directory()?);
     let team = TeamUse::of(&home::directory()?);

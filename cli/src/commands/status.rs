@@ -1,7 +1,7 @@
 //! `mesh status`
 
+use mesh_node::cache::CopyCounts;
 use mesh_node::control::{NodeStatus, PeerStatus, Request};
-use mesh_node::records::CopyCounts;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::sharing::Rest;
 use serde_json::{Value, json};
@@ -29,12 +29,12 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
         json["cores"]["held_until_s"] = json!(rest.as_ref().and_then(|rest| rest.until_s));
         json["cores"]["frozen"] =
             json!(rest.is_some_and(|rest| rest.freezes && status.others_cores > 0));
-        json["expires_s"] = json!(details.expires_s);
+        json["expires_s"] = json!(details.membership.expires_s);
         json["copies"] = json!({ "kept": details.copies.kept, "waiting": details.copies.waiting });
-        json["warnings"] = json!(details.warnings);
+        json["warnings"] = json!(details.membership.warnings);
         return print_line(json);
     }
-    let warnings = details.warnings.iter().map(|warning| format!("warning: {warning}"));
+    let warnings = details.membership.warnings.iter().map(|warning| format!("warning: {warning}"));
     let CopyCounts { kept, waiting, .. } = details.copies;
     let copies = (kept + waiting > 0)
         .then(|| format!("copies: {} here, {waiting} to send or check", counted(kept, "result")));

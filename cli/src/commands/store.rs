@@ -12,7 +12,7 @@ use crate::{exit, stderr};
 
 pub(crate) fn verify(store: &Store, args: &JsonArgs) -> Result<(), CliError> {
     let live = std::io::stderr().is_terminal();
-    let report = store.verify(&mut |progress| {
+    let report = store.health().verify(&mut |progress| {
         if live && (progress.checked % 256 == 0 || progress.checked == progress.total) {
             stderr::write(format_args!(
                 "\rchecked {} of {} objects",
@@ -52,7 +52,7 @@ pub(crate) fn verify(store: &Store, args: &JsonArgs) -> Result<(), CliError> {
 }
 
 pub(crate) fn stats(store: &Store, args: &JsonArgs) -> Result<(), CliError> {
-    let stats = store.stats()?;
+    let stats = store.health().stats()?;
     if args.json {
         return print_line(serde_json::json!({
             "path": store.root(),

@@ -5,7 +5,6 @@ use std::path::Path;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::Digest;
-use mesh_protocol::records::marker;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::typed::text;
 use mesh_store::Store;
@@ -39,16 +38,15 @@ pub(crate) fn create(args: &ThunkCreateArgs) -> Result<(), CliError> {
             let (thunk, contents) = parsed.map_err(|error| wrong(&error))?;
             let (name, bytes) = thunk.encode().map_err(|error| wrong(&error))?;
             let objects = contents.iter().chain([&bytes]).map(|content| store.put_bytes(content));
-            publish_markers(store, &objects.collect::<Result<Vec<_>, _>>()?)?;
+            publish(store, &objects.collect::<Result<Vec<_>, _>>()?)?;
             Ok(name)
         })?,
     };
     print_line(name)
 }
 
-/// Lets members that know the names of these objects find them. The names themselves are not
-/// published, because the thunk may yet be forced with `--local`.
-fn publish_markers(store: &Store, objects: &[Digest]) -> Result<(), CliError> {
+/// Lets members that know the names of these objects find them.
+fn publish(store: &Store, objects: &[Digest]) -> Result<(), CliError> {
     let mut inquiry = store.privacy().inquiry();
     let owners = inquiry.of_process();
     objects.iter().for_each(|object| store.privacy().mark_object(*object, &owners));
@@ -57,10 +55,8 @@ fn publish_markers(store: &Store, objects: &[Digest]) -> Result<(), CliError> {
     {
         return Ok(());
     }
-    let markers = objects.iter().map(|object| store.put_bytes(&marker(*object)));
-    let markers = markers.collect::<Result<Vec<_>, _>>()?;
-    store.note_puts(&markers)?;
-    put::notify_node(&markers);
+    store.note_puts(objects)?;
+    put::notify_node(objects);
     Ok(())
 }
 

@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use mesh_node::cache::CopyCounts;
 use mesh_node::control::{Reply, Request, ask, wait_for_end};
 use mesh_node::net::membership::Membership;
-use mesh_node::records::CopyCounts;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Roles, Ticket};
 use rustix::process::{Signal, getpid, kill_process};

@@ -39,7 +39,7 @@ pub(super) fn of_sandbox(
     (name, planned): (ThunkName, &PlannedCommand),
     settings: &SendSettings,
 ) -> Result<Option<String>, CliError> {
-    match store.check_step(name, Some(&planned.thunk)) {
+    match store.steps().check_step(name, Some(&planned.thunk)) {
         Ok(()) => Ok(secret_of(planned, settings)?.map(|it| it.to_string())),
         Err(refusal) => Ok(Some(refusal.to_string())),
     }

@@ -138,7 +138,12 @@ pub(crate) fn find_known(meant: &str) -> Result<(PeerId, String), CliError> {
     let mut all: Vec<_> =
         names()?.into_iter().filter(|(peer, name)| names_member(meant, *peer, name)).collect();
     if all.is_empty() {
-        let known = details()?.unwrap_or_default().members.into_iter().map(|it| (it.peer, it.name));
+        let known = details()?
+            .unwrap_or_default()
+            .membership
+            .members
+            .into_iter()
+            .map(|it| (it.peer, it.name));
         all.extend(known.filter(|(peer, name)| names_member(meant, *peer, name)));
     }
     only(all, meant)

@@ -92,7 +92,7 @@ impl SentLedger {
 fn files_in(store: &Store, trees: BTreeSet<(String, ValueName)>) -> Vec<String> {
     let (mut files, mut left, mut seen) = (Vec::new(), Vec::from_iter(trees.clone()), trees);
     while let Some((path, name)) = left.pop() {
-        let Ok(tree) = store.read_tree(name) else {
+        let Ok(tree) = store.trees().read_tree(name) else {
             files.push(path);
             continue;
         };

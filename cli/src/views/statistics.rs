@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use mesh_node::records::{STATISTICS_BYTES as FILE_BYTES, STATISTICS_FILE as FILE};
+use mesh_node::cache::{STATISTICS_BYTES as FILE_BYTES, STATISTICS_FILE as FILE};
 use mesh_protocol::wire::cache_use::MissCause;
 use mesh_store::files;
 use serde::{Deserialize, Serialize};

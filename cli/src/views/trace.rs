@@ -231,7 +231,7 @@ impl Trace {
 
     /// Records the contents of the trees that the store has.
     pub(crate) fn look_into_trees(&mut self, store: &Store) {
-        self.note_contents(|name| store.read_tree(name).ok());
+        self.note_contents(|name| store.trees().read_tree(name).ok());
     }
 
     fn note_contents(&mut self, read: impl Fn(ValueName) -> Option<Tree>) {

@@ -26,8 +26,6 @@ pub struct BuildOptions {
     /// Root directory of the project, whose path should not matter. By default, it is found through
     /// version control.
     pub root: Option<PathBuf>,
-    /// Replaces the path of the project by `.` in debug information and `__FILE__`.
-    pub map_paths: bool,
     /// Rule for what leaves this machine.
     pub rule: Arc<mesh_protocol::disclosure::Rule>,
     /// Names of tools whose calls are recorded if no model covers them.

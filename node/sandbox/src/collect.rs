@@ -124,7 +124,7 @@ fn collect_tree(
         what: directory.display().to_string(),
         source: source.into(),
     })?;
-    store.put_tree_value(&tree)
+    store.trees().put_tree_value(&tree)
 }
 
 /// Returns the outputs that a stored dynamic one stands for. If it is a thunk, or a directory with one, these are the
@@ -135,7 +135,7 @@ pub(crate) fn expand_dynamic(
     object: OutputObject,
 ) -> Result<Vec<(Tag, OutputObject)>, BoxError> {
     let (file, mut objects) = match object {
-        OutputObject::Tree(tree) => match store.read_tree(tree)?.get(RETURNED) {
+        OutputObject::Tree(tree) => match store.trees().read_tree(tree)?.get(RETURNED) {
             Some(TreeEntry::File { name, .. }) => (Some(*name), vec![TreeEntry::Directory(tree)]),
             _ => (None, Vec::new()),
         },
@@ -161,7 +161,7 @@ pub(crate) fn expand_dynamic(
     let mut outputs = vec![(tag.clone(), OutputObject::Thunk(name))];
     if !objects.is_empty() {
         let tree = Tree::new((0..).map(|number: u32| number.to_string()).zip(objects).collect())?;
-        outputs.push((tag.of_objects()?, OutputObject::Tree(store.put_tree_value(&tree)?)));
+        outputs.push((tag.of_objects()?, OutputObject::Tree(store.trees().put_tree_value(&tree)?)));
     }
     Ok(outputs)
 }

@@ -10,10 +10,10 @@ use mesh_protocol::wire::admission::Roles;
 use serde::{Deserialize, Serialize};
 
 use super::Describe;
-use super::followed::Followed;
 use super::own_report::contribution;
-use crate::control::MemberInfo;
+use crate::net::swarm::MemberInfo;
 use crate::node::{Node, cores};
+use crate::watchers::followed::Followed;
 
 /// Maximum number of members in a snapshot.
 const MEMBERS_MAX: usize = 1000;

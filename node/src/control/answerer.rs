@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use mesh_node_net::frame;
 use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::time::Span;
@@ -12,7 +13,6 @@ use tokio::sync::Semaphore;
 
 use super::opening::connect;
 use super::{AskError, Request};
-use crate::frame;
 
 /// Turns to answer. The first queries of a whole team arrive together, and each answer takes several MiB for a moment.
 static TURNS: Semaphore = Semaphore::const_new(2);

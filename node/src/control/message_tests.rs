@@ -79,9 +79,8 @@ fn requests() -> Vec<Request> {
             ..Audience::default()
         })),
         Request::Details,
-        Request::FindResults(thunk()),
-        Request::FetchFrom(PEER, vec![value().digest()]),
-        Request::PublishResults { name: thunk(), is_urgent: true },
+        Request::FindResults(thunk(), Readers::default()),
+        Request::FetchFrom(vec![PEER], vec![value().digest()]),
         Request::Rest,
         Request::Credit,
         Request::Watch,
@@ -113,14 +112,23 @@ fn replies() -> Vec<Reply> {
         Reply::Submitted(vec!["reason".to_owned()]),
         Reply::Submissions(vec![submission()]),
         Reply::Width(64),
-        Reply::Details(Box::new(Details { reach: Some(Default::default()), ..Details::default() })),
+        Reply::Details(Box::new(Details {
+            membership: MembershipDetails { reach: Some(Default::default()), ..Default::default() },
+            ..Details::default()
+        })),
         Reply::Rest(Some(rest)),
         Reply::Credit(Ledger::default()),
         Reply::CacheUse(CacheUse::default()),
         Reply::Uploads(vec![]),
         Reply::HandedOver(CopyCounts::default()),
         Reply::Redeemed(Ok(true)),
-        Reply::Results(vec![(PEER, "lab".to_owned(), Some(Cohort(1)), value().digest())]),
+        Reply::Results(vec![SharedResult {
+            builder: PEER,
+            name: "lab".to_owned(),
+            ticket: Some(mesh_protocol::wire::admission::Cohort(1)),
+            object: value().digest(),
+            holders: vec![PEER],
+        }]),
     ]
 }
 

@@ -13,6 +13,7 @@ mod answerer;
 mod find;
 #[cfg(test)]
 mod message_tests;
+mod notice;
 mod opening;
 mod serve;
 mod session;
@@ -25,7 +26,6 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-pub use answerer::Answerer;
 use mesh_protocol::codec::{self, CodecError, Format};
 use mesh_protocol::disclosure::{Audience, Readers};
 use mesh_protocol::limits;
@@ -35,7 +35,7 @@ use mesh_protocol::sched::credit::Ledger;
 use mesh_protocol::sched::sharing::Rest;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Span;
-use mesh_protocol::wire::admission::{Cohort, MeshId, Roles, Ticket, TicketId};
+use mesh_protocol::wire::admission::{MeshId, Roles, Ticket, TicketId};
 use mesh_protocol::wire::cache_use::CacheUse;
 use mesh_protocol::wire::copies::RunMark;
 use mesh_protocol::wire::records::RecordKey;
@@ -47,19 +47,22 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-pub use serve::{NodeNotice, ServeError, ServeOptions, serve, with_home_locked};
-pub use session::BuildSession;
-pub use shutdown::{EndReason, Lifetime, take_last_warning};
-pub use status::{LeaseCounts, NodeStatus, PeerStatus, RecordCounts};
-pub use subscription::Subscription;
 use thiserror::Error;
 
-use crate::leasing::OwnCommands;
+use crate::cache::{CopyCounts, SharedResult};
+pub use crate::leasing::client::BuildSession;
+use crate::leasing::{OwnCommands, Withdrawal};
 use crate::net::membership::Membership;
 pub use crate::net::membership::TicketInfo;
-pub use crate::net::swarm::{Details, MemberDetails, MemberInfo, Presence, RevokedBy};
-use crate::records::CopyCounts;
+pub use crate::net::swarm::{MemberDetails, MemberInfo, MembershipDetails, Presence, RevokedBy};
 use crate::submissions::{SubmissionInfo, UploadInfo};
+pub use answerer::Answerer;
+pub use notice::{EndReason, NodeNotice, ServeError};
+pub use serve::{ServeOptions, serve, with_home_locked};
+pub use session::open_session;
+pub use shutdown::{Lifetime, take_last_warning};
+pub use status::{LeaseCounts, NodeStatus, PeerStatus, RecordCounts};
+pub use subscription::Subscription;
 
 /// Version of the messages. Must be raised whenever one changes, which a test of their bytes
 /// detects.
@@ -137,17 +140,10 @@ pub enum Request {
     Details,
     /// Redeem another ticket of the node's mesh, under a new name if there is one.
     Redeem(Box<Ticket>, Option<String>),
-    /// Fetch the results that trusted members share under a name.
-    FindResults(ThunkName),
-    /// Fetch objects from a member. At most [`limits::STORED_NAMES`].
-    FetchFrom(PeerId, Vec<Digest>),
-    /// Publish the results that the memo has under a name.
-    PublishResults {
-        /// The name.
-        name: ThunkName,
-        /// True to reply only when other members keep them.
-        is_urgent: bool,
-    },
+    /// Fetch the results that trusted members share under a name, in a project with these readers.
+    FindResults(ThunkName, Readers),
+    /// Fetch objects from any of these members. At most [`limits::STORED_NAMES`].
+    FetchFrom(Vec<PeerId>, Vec<Digest>),
     /// Return the node's [`Rest`], if it has one.
     Rest,
     /// Return the node's [`Ledger`].
@@ -208,8 +204,8 @@ pub enum Reply {
     HandedOver(CopyCounts),
     /// True if the ticket was redeemed, false if it had nothing new; or the reason for the failure.
     Redeemed(Result<bool, String>),
-    /// Shared results, which are now in the store, each after the id and the name of its publisher.
-    Results(Vec<(PeerId, String, Option<Cohort>, Digest)>),
+    /// Shared results, which are now in the store, the latest first.
+    Results(Vec<SharedResult>),
 }
 
 /// Locations of an object, and its reduction if it is a thunk.
@@ -238,6 +234,28 @@ impl Request {
             Self::Redeem(..) => PATIENCE.saturating_mul(3),
             _ => PATIENCE,
         }
+    }
+}
+
+/// Details of a node and the members that it knows.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Details {
+    /// Its certificate, its members, and all warnings.
+    pub membership: MembershipDetails,
+    /// Recent withdrawals of the results of volunteers. Each has a warning too.
+    pub withdrawals: Vec<Withdrawal>,
+    /// Withdrawals that follow unless a running trial excuses their volunteer.
+    pub disputes: Vec<Withdrawal>,
+    /// True if the node verifies results of trusted members.
+    pub checks_results: bool,
+    /// State of the results that members keep for each other.
+    pub copies: CopyCounts,
+}
+
+impl Details {
+    /// Returns the details that a home has while its node is not running.
+    pub fn at_rest(membership: &Membership) -> Self {
+        Self { membership: MembershipDetails::at_rest(membership), ..Self::default() }
     }
 }
 

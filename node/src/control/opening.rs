@@ -3,11 +3,11 @@
 use std::io;
 use std::path::Path;
 
+use mesh_node_net::frame;
 use mesh_protocol::codec;
 use tokio::net::UnixStream;
 
 use super::{AskError, PATIENCE, REPLY, REQUEST, Reply, Request};
-use crate::frame;
 
 /// Sends a request after which the connection continues. Returns `None` if no node is running.
 pub(super) async fn connect(

@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mesh_node_net::in_place::in_place;
 use mesh_protocol::codec;
 use mesh_protocol::disclosure::Audience;
 use mesh_protocol::limits;
@@ -14,32 +15,31 @@ use mesh_protocol::name::ValueName;
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
-use mesh_protocol::wire::roster::Profile;
-use mesh_store::{Store, StoreError, StoreOptions, files};
+use mesh_store::{Store, StoreOptions, files};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
-use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 
-use super::shutdown::{EndReason, Lifetime, Shutdown};
+use super::EndReason;
+use super::notice::{NodeNotice, ServeError};
+use super::shutdown::{Lifetime, Shutdown};
 use super::{
     Details, NodeStatus, PATIENCE, Peers, REPLY, REQUEST, Reply, Request, find, frame, session,
     subscription,
 };
 use crate::activity::{self, Describe};
-use crate::in_place::in_place;
 use crate::leasing::JobEvent;
 use crate::listener::accept_with_retry;
 use crate::metrics::{self, Loopback};
 use crate::net::identity::remove_unfinished;
-use crate::net::membership::{Membership, MembershipError, Unsaved};
+use crate::net::membership::{Membership, MembershipError};
 use crate::net::swarm::{JoinState, RevokedBy, SwarmHandle};
 use crate::node::{Node, NodeError, NodeEvent, NodeOptions, StartedNode};
+use crate::store_renewal;
 use crate::transfer::Sources;
-use crate::{records, store_renewal};
 
 /// Maximum number of requests served at the same time.
 const REQUESTS_MAX: usize = 16;
@@ -61,81 +61,6 @@ pub struct ServeOptions {
     pub lifetime: Lifetime,
     /// Address of its metrics, if it serves them.
     pub metrics: Option<Loopback>,
-}
-
-/// Event of a running node, for people.
-#[derive(Clone, Debug)]
-pub enum NodeNotice {
-    /// The node listens on these addresses.
-    Listening(Vec<String>),
-    /// Progress of joining the mesh.
-    Join(JoinState),
-    /// Event concerning another member.
-    Node(NodeEvent),
-    /// The node accepts no more thunks from others for this reason, or accepts them again.
-    Held(Option<SharingLimit>),
-    /// A thunk of the member with this display name started or ended here.
-    Job(String, JobEvent),
-    /// The node was revoked, according to this source.
-    Revoked(RevokedBy),
-    /// The node can run thunks. The texts describe devices that it ignores.
-    Started(Profile, Vec<String>),
-    /// The membership has a problem.
-    Warning(String),
-    /// The node has a reason to end.
-    Ending(EndReason),
-    /// The node finishes its running thunks from others before it ends.
-    Draining,
-    /// The node ends.
-    Stopping,
-}
-
-/// Error of a running node, or of starting one.
-#[derive(Debug, Error)]
-pub enum ServeError {
-    /// Another node is running in this home.
-    #[error("a node is already running in this home")]
-    Running,
-    /// The home has neither a membership nor a ticket.
-    #[error("this node is not a member of a mesh")]
-    NoMember,
-    /// The issuer refused the ticket.
-    #[error("the ticket was refused: {0}")]
-    Refused(mesh_protocol::wire::admission::Refusal),
-    /// The issuer runs another version of the protocols.
-    #[error("cannot join the node that issued the ticket: {0}")]
-    Version(mesh_protocol::wire::admission::Refusal),
-    /// The node reached the end of its life before it was admitted.
-    #[error("cannot join the node that issued the ticket: {0}")]
-    Unreachable(String),
-    /// The node was admitted, but could not save its certificate.
-    #[error(transparent)]
-    Unsaved(Unsaved),
-    /// The membership cannot be read or changed.
-    #[error(transparent)]
-    Membership(#[from] MembershipError),
-    /// The node cannot start.
-    #[error(transparent)]
-    Start(#[from] NodeError),
-    /// The store cannot be opened.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    /// Metrics cannot be served on this address.
-    #[error("cannot serve metrics on {address}: {source}")]
-    Metrics {
-        /// The address.
-        address: Loopback,
-        /// Error of the system.
-        source: io::Error,
-    },
-    /// The socket, or a file, cannot be used.
-    #[error("{}: {source}", path.display())]
-    Io {
-        /// Path of the socket or file.
-        path: PathBuf,
-        /// Error of the system.
-        source: io::Error,
-    },
 }
 
 /// Runs a node until a request on the socket, SIGINT or SIGTERM stops it. `prepare` returns the
@@ -162,18 +87,12 @@ pub async fn serve<F: Future<Output = ()> + Send + 'static>(
     }
     let quota_bytes = quota_bytes.min(node.caps.disk_bytes.unwrap_or(u64::MAX));
     let store = Store::open(StoreOptions::new(home.join("store")).quota_bytes(quota_bytes))?;
-    let kept = records::open_kept(&home)?;
     let metrics = match metrics {
         Some(address) => Some(listen(address).await?),
         None => None,
     };
-    let started = Node::start(
-        membership,
-        store.clone(),
-        kept,
-        home.join(crate::submissions::DIRECTORY),
-        node,
-    );
+    let started =
+        Node::start(membership, store.clone(), home.join(crate::submissions::DIRECTORY), node);
     let started = started.map_err(|error| match error {
         NodeError::Store(error) => ServeError::Store(error),
         other => other.into(),
@@ -186,10 +105,7 @@ pub async fn serve<F: Future<Output = ()> + Send + 'static>(
     tasks.spawn(activity::sample_on_demand(started.node.clone(), describe));
     tasks.spawn(task(started.node.clone()));
     tasks.spawn(store_renewal::serve(started.node.clone()));
-    tasks.spawn(records::copies::serve(
-        started.node.records().clone(),
-        started.node.leasing().clone(),
-    ));
+    tasks.spawn(started.node.clone().keep_team_informed());
     if let Some((_, listener)) = metrics {
         tasks.spawn(metrics::serve(listener, started.node.clone()));
     }
@@ -394,7 +310,8 @@ async fn serve_connection(
     sessions: Arc<Semaphore>,
 ) -> io::Result<Option<(UnixStream, Option<Audience>, OwnedSemaphorePermit)>> {
     let body =
-        within(PATIENCE, crate::frame::read(&mut stream, REQUEST.bytes_max, PATIENCE)).await?;
+        within(PATIENCE, mesh_node_net::frame::read(&mut stream, REQUEST.bytes_max, PATIENCE))
+            .await?;
     let Some(body) = body else { return Ok(None) };
     let request = match codec::decode(REQUEST, &body) {
         Ok(request) => request,
@@ -411,7 +328,7 @@ async fn serve_connection(
         return Ok(None);
     }
     if request == Request::Watch {
-        let snapshots = node.activity().subscribe();
+        let snapshots = node.watchers().subscribe();
         let refusal = || Reply::Failed("too many commands watch this node already".to_owned());
         let reply = snapshots.as_ref().map_or_else(refusal, |_| Reply::Done);
         within(PATIENCE, stream.write_all(&frame(REPLY, &reply)?)).await?;
@@ -475,7 +392,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
         Request::Invite { roles, uses, life_s } => {
             let mut ticket = handle.invite(roles, uses, Span::from_s(life_s)).await;
             if let Ok(ticket) = &mut ticket {
-                node.records().share_ticket(ticket).await;
+                node.deputies().add_to(ticket).await;
             }
             ticket.map_or_else(failed, |ticket| Reply::Ticket(ticket.to_string()))
         }
@@ -490,24 +407,23 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             Ok(()) => Reply::Done,
             Err(reason) => Reply::Failed(reason),
         },
-        Request::FindResults(name) => Reply::Results(find::results(node, name).await),
-        Request::FetchFrom(peer, names) => {
-            let (names, sources) =
-                (names.into_iter().map(ValueName).collect(), Sources::only(peer));
+        Request::FindResults(name, readers) => {
+            let proven = node.leasing().trusted().await;
+            Reply::Results(node.cache().find_results(name, &readers, proven).await)
+        }
+        Request::FetchFrom(hints, names) => {
+            let names = names.into_iter().map(ValueName).collect();
+            let sources = Sources { origin: None, hints };
             match node.transfers().fetch(names, &sources).await {
                 Ok(()) => Reply::Done,
                 Err(error) => Reply::Failed(error.to_string()),
             }
         }
-        Request::PublishResults { name, is_urgent } => {
-            node.records().publish_results(name, is_urgent).await;
-            Reply::Done
-        }
         Request::ShareResults(name, readers) => {
-            node.records().expect(name, readers);
+            node.cache().expect(name, readers);
             Reply::Done
         }
-        Request::WithdrawResults(runs) => match in_place(|| node.records().withdraw(&runs)) {
+        Request::WithdrawResults(runs) => match in_place(|| node.cache().withdraw(&runs)) {
             Ok(()) if !node.swarm().has_roles(node.swarm().own(), Roles::WORKER) => {
                 Reply::Failed("the role of this machine lets it remove none".to_owned())
             }
@@ -515,7 +431,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             Err(error) => Reply::Failed(error.to_string()),
         },
         Request::WithdrawOtherResults(thunk) => {
-            tokio::spawn(node.records().clone().withdraw_others(thunk));
+            tokio::spawn(node.cache().clone().withdraw_others(thunk));
             Reply::Done
         }
         Request::Running(commands) => {
@@ -524,7 +440,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
         }
         Request::HandOver(time) => Reply::HandedOver(node.hand_over(time).await),
         Request::Stored(names) => {
-            node.records().publish_put(names).await;
+            node.cache().publish_put(names).await;
             Reply::Done
         }
         Request::Submit(id) => match node.submissions().submit(id).await {
@@ -541,7 +457,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             handle.dismiss(peer).await;
             Reply::Done
         }
-        Request::CacheUse => Reply::CacheUse(node.records().cache_use().await),
+        Request::CacheUse => Reply::CacheUse(node.cache().cache_use().await),
         Request::Answer(_) | Request::Build(..) | Request::Watch | Request::Stop => Reply::Done,
     }
 }
@@ -552,21 +468,25 @@ async fn width(node: &Node, audience: &Audience) -> Reply {
         (node.leasing().status().await.worker_cores, peers(node.swarm()).await);
     let connected = peers.members.iter().filter(|it| it.is_connected && it.works_for(audience));
     let new = Vec::from_iter(connected.filter(|it| !known.contains_key(&it.peer)).cloned());
-    for (peer, slots) in node.activity().slots_of(new).await {
+    for (peer, slots) in node.watchers().slots_of(new).await {
         known.entry(peer).or_insert(slots);
     }
     Reply::Width(peers.width(&known, audience))
 }
 
 async fn membership_details(node: &Node) -> Details {
-    let mut details = node.swarm().details().await;
+    let mut membership = node.swarm().details().await;
     let crate::leasing::Notices { withdrawals, disputes, differences } =
         node.leasing().notices().await;
-    details.warnings.extend(withdrawals.iter().map(ToString::to_string).chain(differences));
-    (details.withdrawals, details.disputes) = (withdrawals, disputes);
-    details.checks_results = node.leasing().trusted().await.is_some();
-    details.copies = node.records().copy_counts();
-    details
+    membership.warnings.extend(withdrawals.iter().map(ToString::to_string).chain(differences));
+    let checks_results = node.leasing().trusted().await.is_some();
+    Details {
+        membership,
+        withdrawals,
+        disputes,
+        checks_results,
+        copies: node.cache().copy_counts(),
+    }
 }
 
 async fn peers(handle: &SwarmHandle) -> Peers {

@@ -18,6 +18,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use mesh_node_net::frame;
 use mesh_protocol::codec::{self, CodecError, Format, Message};
 use mesh_protocol::disclosure::Audience;
 use mesh_protocol::limits;
@@ -30,6 +31,7 @@ use mesh_protocol::sched::level::Level;
 use mesh_protocol::thunk::{OutputObject, Thunk};
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::claim::KeptOutputs;
+use mesh_sandbox::Outcome;
 use serde::{Deserialize, Serialize};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -38,10 +40,8 @@ use tokio::sync::{mpsc, watch};
 use super::opening::connect;
 use super::{AskError, Request, format};
 use crate::driver::Load;
-use crate::frame;
-use crate::leasing::client::{Client, LeasingEvent, LeasingRequest, LeasingSender};
+use crate::leasing::client::{BuildSession, LeasingEvent, LeasingRequest, LeasingSender};
 use crate::leasing::{LeaseUpdate, Leasing};
-use mesh_sandbox::Outcome;
 
 /// Format of messages of builds: little more than one thunk.
 pub(super) const TO_NODE: Format = format(*b"\x89MBUILD", limits::THUNK_BYTES + 4096);
@@ -86,56 +86,25 @@ pub(super) enum ToBuild {
     LookedUp(ThunkName),
 }
 
-/// A build's end of a session. The node drops the build when this, or the driver that received it,
-/// is dropped.
-pub struct BuildSession {
-    pub(crate) client: Client,
-}
-
-impl BuildSession {
-    /// Opens a session with the node of a home; `None` if none is running. Must be called in a
-    /// tokio runtime.
-    pub async fn open(home: &Path, audience: &Audience) -> Result<Option<Self>, AskError> {
-        let request = Request::Build(Box::new(audience.clone()));
-        Ok(connect(home, &request).await?.map(Self::over))
-    }
-
-    /// Leases the thunks to this member first, whenever it has a free slot.
-    pub fn preferring(self, peer: PeerId) -> Self {
-        if let LeasingSender::Remote(requests) = &self.client.requests {
-            // Cannot fail: the channel of a new session has room.
-            let _ = requests.try_send(LeasingRequest::Prefer(peer));
+/// Opens a session with the node of a home; `None` if none is running. Must be called in a tokio runtime.
+pub async fn open_session(
+    home: &Path,
+    audience: &Audience,
+) -> Result<Option<BuildSession>, AskError> {
+    let request = Request::Build(Box::new(audience.clone()));
+    let Some(stream) = connect(home, &request).await? else { return Ok(None) };
+    let (read, write) = stream.into_split();
+    let (event_sender, events) = mpsc::channel(BURST);
+    let (request_sender, requests) = mpsc::channel(BURST);
+    let (load_sender, load) = watch::channel(Load::default());
+    tokio::spawn(async move {
+        if let Err(error) = receive_from_node(read, event_sender, load_sender).await {
+            tracing::warn!(%error, "cannot read the messages of the node");
         }
-        self
-    }
-
-    /// Returns a function that reports work which will become thunks when there are workers. A report may be lost.
-    pub fn backlog_reporter(&self) -> impl Fn(Backlog) + use<> {
-        let requests = match &self.client.requests {
-            LeasingSender::Remote(requests) => Some(requests.downgrade()),
-            LeasingSender::Local(_) => None,
-        };
-        move |backlog| {
-            if let Some(requests) = requests.as_ref().and_then(mpsc::WeakSender::upgrade) {
-                let _ = requests.try_send(LeasingRequest::Backlog(backlog));
-            }
-        }
-    }
-
-    fn over(stream: UnixStream) -> Self {
-        let (read, write) = stream.into_split();
-        let (event_sender, events) = mpsc::channel(BURST);
-        let (request_sender, requests) = mpsc::channel(BURST);
-        let (load_sender, load) = watch::channel(Load::default());
-        tokio::spawn(async move {
-            if let Err(error) = receive_from_node(read, event_sender, load_sender).await {
-                tracing::warn!(%error, "cannot read the messages of the node");
-            }
-        });
-        tokio::spawn(send_to_node(write, requests));
-        let requests = LeasingSender::Remote(request_sender);
-        Self { client: Client { events, requests, load, can_share: true } }
-    }
+    });
+    tokio::spawn(send_to_node(write, requests));
+    let requests = LeasingSender::Remote(request_sender);
+    Ok(Some(BuildSession { events, requests, load, can_share: true }))
 }
 
 /// Passes the node's events to the driver. Ends when the node is gone, which closes the driver's
@@ -224,7 +193,7 @@ pub(super) async fn serve(
     leasing: &Leasing,
     audience: Option<Audience>,
 ) -> io::Result<()> {
-    let Client { events, requests, load, .. } = match audience {
+    let BuildSession { events, requests, load, .. } = match audience {
         Some(audience) => leasing.client_for(audience).await,
         None => leasing.client(),
     };

@@ -3,15 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use mesh_node_net::deadline::sleep_until;
 use mesh_protocol::time::Span;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::{NodeNotice, ServeError};
-use crate::deadline::sleep_until;
+use super::{EndReason, NodeNotice, ServeError};
+use crate::cache::CopyCounts;
 use crate::node::Node;
-use crate::records::CopyCounts;
 
 /// Maximum interval at which a node that ends when idle checks whether it is. It misses work that
 /// starts and ends between two checks, so it checks often.
@@ -43,21 +43,6 @@ pub struct Lifetime {
     pub max: Option<Span>,
     /// Time that running thunks have to finish when it ends.
     pub grace: Span,
-}
-
-/// Reason why a node ends.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum EndReason {
-    /// A signal or `mesh stop`.
-    Stopped,
-    /// It had no work for [`Lifetime::idle`].
-    Idle,
-    /// [`Lifetime::max`] is nearly over.
-    Lifetime,
-    /// The issuer of its ticket no longer needs it.
-    Dismissed,
-    /// Its program is no longer installed, so that its owner could not stop it.
-    Removed,
 }
 
 /// Watches for everything that ends a node.

@@ -137,11 +137,11 @@ impl NodeStatus {
             put_back: status.counts.requeued,
             wasted: status.counts.wasted,
         };
-        let publication = node.records().counts().await;
+        let publication = node.cache().counts().await;
         let records = RecordCounts {
             published: publication.records as u64,
             refused: publication.refused,
-            kept: node.records().kept().0 as u64,
+            kept: node.cache().provider_records() as u64,
         };
         Self {
             own: node.swarm().own(),
@@ -220,15 +220,6 @@ fn text(suspicion: &Suspicion) -> String {
         Suspicion::Failing(1) => "it failed to send an object".to_owned(),
         Suspicion::Failing(times) => format!("it failed to send objects {times} times in a row"),
         Suspicion::Lied(what) => format!("it lied: {what}"),
-    }
-}
-
-impl super::MemberInfo {
-    /// Returns true if the member is available, and may run the thunks of a project.
-    pub fn works_for(&self, audience: &Audience) -> bool {
-        self.is_available()
-            && self.roles.can_work()
-            && audience.admits(self.peer, &self.name, self.roles == Roles::VOLUNTEER)
     }
 }
 

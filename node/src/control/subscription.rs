@@ -3,14 +3,14 @@
 use std::io;
 use std::path::Path;
 
+use mesh_node_net::frame;
 use mesh_protocol::time::Span;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
 use super::opening::connect;
 use super::{AskError, REPLY, Request};
-use crate::activity::Snapshots;
-use crate::frame;
+use crate::watchers::Snapshots;
 
 /// Interval at which a node repeats a snapshot that has not changed, so that its silence means something.
 const REPEAT: Span = Span::from_s(2);

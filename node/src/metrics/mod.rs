@@ -5,7 +5,6 @@
 //! have a few fixed values.
 
 mod endpoint;
-mod histogram;
 mod sample;
 mod text;
 
@@ -16,7 +15,6 @@ use std::str::FromStr;
 use thiserror::Error;
 use tokio::net::TcpListener;
 
-pub use self::histogram::Durations;
 use self::sample::Sampler;
 use crate::node::Node;
 

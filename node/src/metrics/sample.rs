@@ -106,7 +106,7 @@ impl Sampler {
             let (store, sampler) = (self.node.store().clone(), self.clone());
             // The measurement ends by itself, even if the caller stops waiting.
             let measuring = tokio::task::spawn_blocking(move || sampler.keep(&store));
-            let team = self.node.records().cache_use().await;
+            let team = self.node.cache().cache_use().await;
             self.store.lock().team = Some(team);
             let _ = measuring.await;
         }
@@ -114,7 +114,7 @@ impl Sampler {
     }
 
     fn keep(&self, store: &Store) {
-        match store.stats() {
+        match store.health().stats() {
             Ok(stats) => {
                 self.store.lock().last =
                     Some((stats.blobs, stats.blob_bytes + stats.derived_bytes));

@@ -2,11 +2,11 @@
 
 use std::fmt::{Display, Write};
 
+use mesh_node_work::histogram::Histogram;
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::cache_use::CacheUse;
 
-use super::histogram::Histogram;
 use super::sample::Sample;
 
 /// Labels of a line, as written between the braces, and its value.
@@ -207,7 +207,7 @@ fn seconds(span: Span) -> f64 {
 mod tests {
     use super::*;
     use crate::leasing::{JobCounts, LeasingStatus};
-    use crate::metrics::Durations;
+    use mesh_node_work::histogram::Durations;
 
     #[test]
     fn a_page_is_in_the_text_format() {

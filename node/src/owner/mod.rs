@@ -1,7 +1,6 @@
 //! Owner policy: measures the owner's use of this machine for [`mesh_protocol::sched::sharing`], and applies
 //! its decisions. Keeps what has to survive a restart: a pause, and the [`credit`].
 
-pub mod credit;
 mod desktop;
 mod monitor;
 mod week;
@@ -12,6 +11,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mesh_node_net::in_place::in_place;
+pub use mesh_node_work::credit::{self, OWNER_DIRECTORY as DIRECTORY};
 use mesh_protocol::sched::sharing::{Owner, Rest, SharingLimit, SharingSettings, Treatment};
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::typed::hours::Hours;
@@ -21,14 +22,10 @@ use tokio::sync::watch;
 
 pub use self::monitor::Monitor;
 pub use self::week::minute as minute_of_week;
-use crate::in_place::in_place;
 use crate::leasing::{Leasing, Workstation};
 use crate::net::identity::{Replace, remove_unfinished_in, write_private};
 use crate::net::membership::now_s;
 use crate::transfer::Room;
-
-/// Directory in a home with the owner's choices and the credit.
-pub const DIRECTORY: &str = "owner";
 
 /// File that exists during a pause. It contains the end in seconds since 1970, if the pause has one.
 pub const PAUSE_FILE: &str = "pause";
@@ -222,12 +219,12 @@ impl SharingController {
             monitor.set_urgent(self.0.leasing.has_guests());
             in_place(|| monitor.look())
         });
-        let is_full = self.0.room.is_full() || in_place(|| self.0.store.is_disk_low());
+        let is_full = self.0.room.is_full() || in_place(|| self.0.store.space().is_disk_low());
         let mut policy = self.0.policy.lock();
         load.into_iter().for_each(|load| policy.owner.update_load(self.now(), load));
         // Not each time, because a collection lists the whole store.
         if policy.owner.update_disk(is_full) {
-            self.0.store.collect_in_background();
+            self.0.store.space().collect_in_background();
         }
     }
 

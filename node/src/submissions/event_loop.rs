@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use mesh_events::Events;
+use mesh_node_net::in_place::in_place;
 use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
@@ -27,7 +28,6 @@ use super::{
     read_submission,
 };
 use crate::driver::{Driver, DriverParts};
-use crate::in_place::in_place;
 use crate::net::membership::now_s;
 use crate::transfer::Sources;
 
@@ -166,7 +166,7 @@ impl<'a> JobLoop<'a> {
                 self.replica.next_deadline().map(|due| self.began + (due - START).into());
             let mut effects = Vec::new();
             let input = tokio::select! {
-                () = crate::deadline::sleep_until(deadline) => {
+                () = mesh_node_net::deadline::sleep_until(deadline) => {
                     self.replica.handle_timeout(self.now(), &mut effects);
                     None
                 }
@@ -305,7 +305,7 @@ impl<'a> JobLoop<'a> {
 
     fn slots(&self) -> u32 {
         match self.saved.group.owner == self.own {
-            true => crate::node::cores(),
+            true => crate::speed::cores(),
             false => self.submissions.parts.sharing.shared_slots(),
         }
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesh_events::Event;
+use mesh_node_net::in_place::in_place;
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
@@ -18,7 +19,6 @@ use tokio::task::JoinSet;
 use super::objects::{Effort, roots};
 use super::{SubmissionError, SubmissionFailure, SubmissionResult, read_submission};
 use crate::driver::{Driver, RunFailures};
-use crate::in_place::in_place;
 
 /// Record of a driver's progress; clones share it.
 #[derive(Clone, Default)]

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use mesh_node_net::frame;
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
@@ -12,7 +13,6 @@ use mesh_protocol::wire::submission::KeeperRequest;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use crate::frame;
 use crate::net::{BoxStream, Network, NetworkError, Service};
 
 /// Maximum number of queued messages for one member or one job. Further ones are dropped.

@@ -26,6 +26,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use mesh_node_net::in_place::in_place;
 use mesh_protocol::codec::CodecError;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
@@ -48,7 +49,6 @@ pub use self::saved::{SavedSubmission, remove_jobs_of_others};
 use self::uploads::Candidates;
 pub use self::uploads::UploadInfo;
 pub use self::variables::JobVariables;
-use crate::in_place::in_place;
 use crate::leasing::Leasing;
 use crate::net::Network;
 use crate::net::membership::now_s;

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use mesh_node_net::in_place::in_place;
 use mesh_protocol::codec::{CodecError, Format, Message};
 use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
@@ -22,8 +23,6 @@ use mesh_store::Store;
 use serde::{Deserialize, Serialize};
 
 use super::{SubmissionError, SubmissionsParts, require};
-use crate::in_place::in_place;
-use crate::leasing::values;
 use crate::transfer::Sources;
 
 const ABOUT: &str = "about";
@@ -133,7 +132,7 @@ pub(super) async fn fetch_graph(
         let (mut files, mut trees) = (BTreeSet::new(), BTreeSet::new());
         for name in waiting.split_off(waiting.len().saturating_sub(THUNKS_AT_ONCE)) {
             let thunk = in_place(|| store.read_thunk(name))?;
-            let (its_files, its_trees) = values(&thunk);
+            let (its_files, its_trees) = thunk.files_and_trees();
             files.extend(its_files);
             trees.extend(its_trees);
             for output in thunk.dependencies().into_iter().filter(|it| seen.insert(it.thunk)) {
@@ -146,7 +145,7 @@ pub(super) async fn fetch_graph(
         let new = files.iter().filter(|name| counted.insert(**name));
         bytes = new.fold(bytes, |sum, name| sum.saturating_add(name.digest().length));
         // The sender need not upload a job that this node would then refuse.
-        require(source == swarm.own() || bytes <= store.quota_bytes() / 2, TOO_LARGE)?;
+        require(source == swarm.own() || bytes <= store.space().quota_bytes() / 2, TOO_LARGE)?;
         transfers.fetch_both(files, trees, &sources).await?;
     }
     Ok(())
@@ -171,11 +170,13 @@ fn put(
 ) -> Result<ValueName, SubmissionError> {
     let entries = entries.enumerate().map(|(number, entry)| (number.to_string(), entry));
     let tree = Tree::new(entries.chain(named).collect());
-    Ok(store.put_tree_value(&tree.map_err(|error| CodecError::Malformed(error.to_string()))?)?)
+    Ok(store
+        .trees()
+        .put_tree_value(&tree.map_err(|error| CodecError::Malformed(error.to_string()))?)?)
 }
 
 fn read<M: Message>(store: &Store, tree: ValueName, entry: &str) -> Result<M, SubmissionError> {
-    match store.read_tree(tree)?.get(entry) {
+    match store.trees().read_tree(tree)?.get(entry) {
         Some(TreeEntry::File { name, .. }) => {
             Ok(M::decode(&store.read(name.digest(), M::FORMAT.bytes_max)?)?)
         }

@@ -176,7 +176,7 @@ impl Submissions {
 
     /// Returns the evidence that this machine stays on.
     pub(super) fn steadiness(&self) -> Steadiness {
-        crate::steadiness::since(self.started)
+        mesh_node_cache::steadiness::since(self.started)
     }
 
     /// Returns true if this node is not cut off: it is connected to two lasting members, or to half of them. Most

@@ -3,6 +3,8 @@
 use std::io;
 use std::sync::Arc;
 
+use mesh_node_net::frame;
+use mesh_node_net::in_place::in_place;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::failover::Group;
@@ -17,8 +19,6 @@ use super::{
     EXISTS, Mail, SubmissionError, Submissions, SubmissionsParts, heartbeats, links, objects,
     require,
 };
-use crate::frame;
-use crate::in_place::in_place;
 use crate::leasing::Environments;
 use crate::net::BoxStream;
 
@@ -189,8 +189,8 @@ impl Submissions {
         objects::fetch_graph(&self.parts, source, id).await?;
         let jobs = self.list();
         let roots = jobs.iter().flat_map(|job| job.saved.pins()).chain([id.0.digest()]).collect();
-        let bytes = in_place(|| store.reachable_bytes(roots))?;
-        require(bytes <= store.quota_bytes() / 2, objects::TOO_LARGE)?;
+        let bytes = in_place(|| store.closures().reachable_bytes(roots))?;
+        require(bytes <= store.space().quota_bytes() / 2, objects::TOO_LARGE)?;
         match self.needs_variables(id)? {
             true => self.find_variables(id, &[source]).await.map(Some),
             false => Ok(None),

@@ -11,6 +11,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mesh_node_net::frame;
+use mesh_node_net::in_place::in_place;
 use mesh_protocol::codec::{Format, Message};
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
@@ -21,8 +23,6 @@ use mesh_store::files;
 use serde::{Deserialize, Serialize};
 
 use super::{SubmissionError, Submissions, SubmissionsParts, read_submission};
-use crate::frame;
-use crate::in_place::in_place;
 use crate::leasing::Environments;
 use crate::net::identity::{Replace, write_private};
 use crate::net::{BoxStream, Service};

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::SeqCst;
 
-use mesh_node::leasing::Signer;
 use mesh_node::net::memory::MemoryMesh;
 use mesh_node::net::{BoxStream, Network, Service};
 use mesh_node::transfer::Suspicion;
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
+use mesh_protocol::membership::SigningKey as _;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::lease::LeaseEvent;
@@ -19,7 +19,8 @@ use mesh_protocol::wire::claim::{
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::world::{Hashing, Node, PLATFORM, answers, build, many, peer, tag, until};
+use crate::members::Hashing;
+use crate::world::{Node, PLATFORM, answers, build, many, peer, tag, until};
 
 async fn send(stream: &mut BoxStream, message: &FromWorker) -> std::io::Result<()> {
     send_bytes(stream, &message.encode().unwrap()).await

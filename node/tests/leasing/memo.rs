@@ -50,11 +50,11 @@ const LONG_MS: u64 = 120_000;
 #[tokio::test(start_paused = true)]
 async fn a_result_known_to_another_member_stops_the_run() {
     let net = MemoryMesh::new();
-    let first = Node::start_with_records(&net, 1, 2).await;
+    let first = Node::start_with_cache(&net, 1, 2).await;
     let thunks = many(&first, 8, LONG_MS);
     build(&first, &first.driver(2), thunks.clone()).await;
     assert_eq!(first.engine.runs(), 8);
-    let second = Node::start_with_records(&net, 2, 2).await;
+    let second = Node::start_with_cache(&net, 2, 2).await;
     give_inputs(&first, &second, &thunks);
     first.leasing.set_shared_slots(0).await;
     let counts = Arc::new(Mutex::new(Counts::default()));
@@ -71,10 +71,10 @@ async fn a_result_known_to_another_member_stops_the_run() {
 #[tokio::test(start_paused = true)]
 async fn look_ups_beyond_the_limit_are_answered_later() {
     let net = MemoryMesh::new();
-    let first = Node::start_with_records(&net, 1, 2).await;
+    let first = Node::start_with_cache(&net, 1, 2).await;
     let known = many(&first, 4, LONG_MS);
     build(&first, &first.driver(2), known.clone()).await;
-    let second = Node::start_with_records(&net, 2, 2).await;
+    let second = Node::start_with_cache(&net, 2, 2).await;
     first.leasing.set_shared_slots(0).await;
     give_inputs(&first, &second, &known);
     let unknown = (0..limits::LOOKUPS + 4).map(|i| thunk(LONG_MS, &format!("{i}"), &[], &[]));
@@ -101,12 +101,12 @@ async fn look_ups_beyond_the_limit_are_answered_later() {
 async fn a_thunk_waits_for_slow_outputs_but_not_forever() {
     for (delay_s, runs) in [(3, 0), (60, 1)] {
         let net = MemoryMesh::new();
-        let first = Node::start_with_records(&net, 1, 2).await;
+        let first = Node::start_with_cache(&net, 1, 2).await;
         let thunks = many(&first, 1, 10);
         build(&first, &first.driver(2), thunks.clone()).await;
         first.leasing.set_shared_slots(0).await;
         first.transfer_delay_s.store(delay_s, SeqCst);
-        let second = Node::start_with_records(&net, 2, 2).await;
+        let second = Node::start_with_cache(&net, 2, 2).await;
         give_inputs(&first, &second, &thunks);
         let began = tokio::time::Instant::now();
         build(&second, &second.driver(2), thunks).await;
@@ -119,7 +119,7 @@ async fn a_thunk_waits_for_slow_outputs_but_not_forever() {
 async fn unanswered_look_ups_delay_no_run() {
     let net = MemoryMesh::new();
     let _silent = net.join(peer(9)).await;
-    let node = Node::start_with_records(&net, 1, 4).await;
+    let node = Node::start_with_cache(&net, 1, 4).await;
     let counts = Arc::new(Mutex::new(Counts::default()));
     let thunks = many(&node, 4, 10);
     let began = tokio::time::Instant::now();

@@ -108,7 +108,7 @@ async fn each_worker_receives_a_toolchain_once_and_partly_from_other_workers() {
     let requester = Node::start(&net, 1, 0).await;
     let file = |i| TreeEntry::File { name: requester.put(&noise(i, 2_000_000)), executable: true };
     let entries: BTreeMap<String, TreeEntry> = (0..3).map(|i| (format!("{i}"), file(i))).collect();
-    let tree = requester.store.put_tree_value(&Tree::new(entries).unwrap()).unwrap();
+    let tree = requester.store.trees().put_tree_value(&Tree::new(entries).unwrap()).unwrap();
     let bytes = 3 * 2_000_000 + tree.digest().length;
     let compile = |i: usize| {
         let mut spec = thunk(200, &format!("{i}"), &[], &[]).spec().clone();

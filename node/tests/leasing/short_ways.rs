@@ -19,7 +19,7 @@ fn noise(seed: u64, length: usize) -> Vec<u8> {
 async fn start_workers(net: &MemoryMesh, numbers: std::ops::Range<u8>) -> Vec<Node> {
     let mut workers = Vec::new();
     for number in numbers {
-        workers.push(Node::start_with_records(net, number, 1).await);
+        workers.push(Node::start_with_cache(net, number, 1).await);
     }
     workers
 }
@@ -69,7 +69,7 @@ async fn headers_and_the_small_files_of_a_tree_go_up_once() {
     let file =
         |seed| TreeEntry::File { name: requester.put(&noise(seed, 9_000)), executable: false };
     let tree = Tree::new((0..60).map(|seed| (seed.to_string(), file(seed))).collect()).unwrap();
-    let tree = requester.store.put_tree_value(&tree).unwrap();
+    let tree = requester.store.trees().put_tree_value(&tree).unwrap();
     let headers = sources_of(&requester, 100..110);
     let bytes = 60 * 9_000 + 10 * 20_000;
     let compiles = |round| {
@@ -88,7 +88,7 @@ async fn headers_and_the_small_files_of_a_tree_go_up_once() {
 #[tokio::test(start_paused = true)]
 async fn only_the_target_comes_down_and_a_later_build_reuses_what_workers_keep() {
     let net = MemoryMesh::new();
-    let requester = Node::start_with_records(&net, 1, 0).await;
+    let requester = Node::start_with_cache(&net, 1, 0).await;
     let workers = start_workers(&net, 2..5).await;
     let runs = || workers.iter().map(|worker| worker.engine.runs()).sum::<u64>();
     let mut targets = 0;
@@ -110,14 +110,14 @@ async fn only_the_target_comes_down_and_a_later_build_reuses_what_workers_keep()
 #[tokio::test(start_paused = true)]
 async fn outputs_are_made_again_after_their_worker_is_killed() {
     let net = MemoryMesh::new();
-    let requester = Node::start_with_records(&net, 1, 0).await;
-    let first = Node::start_with_records(&net, 2, 1).await;
+    let requester = Node::start_with_cache(&net, 1, 0).await;
+    let first = Node::start_with_cache(&net, 2, 1).await;
     first.engine.varies.store(true, std::sync::atomic::Ordering::SeqCst);
     let driver = keeping_driver(&requester).await;
     let program = add_program(&driver, &sources_of(&requester, 0..4), 5000).await;
     let made = tokio::spawn(async move { driver.demand(program).await });
     until("the link runs", || first.engine.runs() == 5).await;
-    let second = Node::start_with_records(&net, 3, 1).await;
+    let second = Node::start_with_cache(&net, 3, 1).await;
     first.kill(&net).await;
     let made = made.await.unwrap().unwrap().object();
     let objects = (0..4).flat_map(|seed| [b"compile".to_vec(), noise(seed, 20_000)]);
@@ -151,7 +151,7 @@ async fn a_lease_carries_the_new_directories_of_its_trees() {
     let mut directories = std::collections::BTreeSet::new();
     let mut put = |inner, seed| {
         let tree = Tree::new([("a".to_owned(), inner), ("b".to_owned(), file(seed))].into());
-        let name = requester.store.put_tree_value(&tree.unwrap()).unwrap();
+        let name = requester.store.trees().put_tree_value(&tree.unwrap()).unwrap();
         directories.insert(name);
         name
     };

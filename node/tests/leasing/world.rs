@@ -6,29 +6,28 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use mesh_events::{Event, Events};
+use mesh_node::cache::{CacheParts, TeamCache};
 use mesh_node::driver::{Driver, DriverParts};
-use mesh_node::leasing::{Leasing, LeasingParts, Signer, Verifier};
+use mesh_node::leasing::{Leasing, LeasingParts};
 use mesh_node::net::memory::MemoryMesh;
 use mesh_node::net::{NetworkEvent, Service};
-use mesh_node::records::{self, ClosestFuture, Neighbours, Records, RecordsParts};
 use mesh_node::transfer::Transfers;
 use mesh_protocol::name::{OutputRef, Tag, ThunkName, ValueName};
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::records::{Closest, Target};
 use mesh_protocol::sched::force::ForcePolicy;
 use mesh_protocol::sched::lease::{self, LeasePolicy};
 use mesh_protocol::thunk::{
     Function, Input, InputMode, Limits, Output, OutputObject, Platform, Source, Thunk, ThunkSpec,
     Usage,
 };
-use mesh_protocol::wire::admission;
 use mesh_protocol::wire::claim::Capabilities;
-use mesh_protocol::wire::records::MemberRegistry;
 use mesh_sandbox::{Engine, EngineError, Exit, Outcome, RunFuture, SandboxJob, StartGate};
 use mesh_store::{Store, StoreOptions};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
+
+use crate::members::{Connected, Hashing};
 
 pub(crate) const PLATFORM: Platform = Platform::X86_64Linux;
 
@@ -38,25 +37,6 @@ pub(crate) fn tag() -> Tag {
 
 pub(crate) fn path(text: &str) -> AbsPath {
     text.parse().unwrap()
-}
-
-/// Signs with a hash of the peer's id and the message. Every peer could forge this, but only some tests do.
-pub(crate) struct Hashing(pub(crate) PeerId);
-
-fn digest_of(peer: PeerId, bytes: &[u8]) -> [u8; 32] {
-    ValueName::of(&[&peer.0, bytes].concat()).digest().sha256
-}
-
-impl Signer for Hashing {
-    fn sign(&self, bytes: &[u8]) -> [[u8; 32]; 2] {
-        [digest_of(self.0, bytes); 2]
-    }
-}
-
-impl Verifier for Hashing {
-    fn verify(&self, peer: PeerId, bytes: &[u8], signature: &[[u8; 32]; 2]) -> bool {
-        *signature == [digest_of(peer, bytes); 2]
-    }
 }
 
 /// An engine that simulates jobs. A job takes as many milliseconds as the thunk's first argument, and outputs
@@ -186,44 +166,11 @@ pub(crate) fn output_of(store: &Store, thunk: &Thunk) -> Vec<u8> {
     for input in thunk.spec().inputs.values() {
         let Source::Value(name) = &input.source else { panic!("an input that is no value") };
         match input.mode {
-            InputMode::Tree => assert!(store.contains_tree(*name), "a tree is missing"),
+            InputMode::Tree => assert!(store.closures().contains_tree(*name), "a tree is missing"),
             _ => bytes.extend(store.read(name.digest(), u64::MAX).unwrap()),
         }
     }
     bytes
-}
-
-impl admission::Verifier for Hashing {
-    fn verify(&self, key: &[u8; 32], message: &[u8], signature: &[[u8; 32]; 2]) -> bool {
-        *signature == [digest_of(PeerId(*key), message); 2]
-    }
-}
-
-impl MemberRegistry for Hashing {
-    fn roles(&self, _: PeerId) -> Option<admission::Roles> {
-        Some(admission::Roles::MEMBER)
-    }
-}
-
-/// Treats all connected peers as close to every key.
-#[derive(Clone, Default)]
-struct Connected(Arc<Mutex<BTreeSet<PeerId>>>);
-
-impl Connected {
-    fn update(&self, event: &NetworkEvent) {
-        match event {
-            NetworkEvent::Connected(peer) => self.0.lock().insert(*peer),
-            NetworkEvent::Disconnected(peer) => self.0.lock().remove(peer),
-            _ => false,
-        };
-    }
-}
-
-impl Neighbours for Connected {
-    fn closest(&self, target: Target) -> ClosestFuture<'_> {
-        let peers = self.0.lock().iter().copied().collect();
-        Box::pin(std::future::ready(Closest { target, peers, are_all: true }))
-    }
 }
 
 /// A member, with everything that a `mesh` process would have.
@@ -233,6 +180,8 @@ pub(crate) struct Node {
     pub(crate) engine: Arc<Pretend>,
     pub(crate) transfers: Transfers,
     pub(crate) leasing: Leasing,
+    pub(crate) cache: Option<TeamCache>,
+    pub(crate) members: Connected,
     pub(crate) events: Arc<Mutex<Vec<lease::LeaseEvent>>>,
     /// Virtual time for which the node stalls before it serves a transfer.
     pub(crate) transfer_delay_s: Arc<AtomicU64>,
@@ -255,7 +204,7 @@ impl Node {
     }
 
     /// Starts a node that publishes its results and looks up those of others.
-    pub(crate) async fn start_with_records(net: &MemoryMesh, number: u8, slots: u32) -> Self {
+    pub(crate) async fn start_with_cache(net: &MemoryMesh, number: u8, slots: u32) -> Self {
         Self::start_as(net, number, slots, true, 0).await
     }
 
@@ -263,7 +212,7 @@ impl Node {
         net: &MemoryMesh,
         number: u8,
         slots: u32,
-        with_records: bool,
+        with_cache: bool,
         check_permille: u32,
     ) -> Self {
         let own = peer(number);
@@ -272,18 +221,17 @@ impl Node {
         let engine = Arc::new(Pretend::new(store.clone()));
         let (network, mut events) = net.join(own).await;
         let transfers = Transfers::new(store.clone(), Arc::clone(&network));
-        let all = Connected::default();
-        let records = with_records.then(|| {
-            Records::start(RecordsParts {
+        let all = Connected::of(own);
+        let cache = with_cache.then(|| {
+            let parts = CacheParts {
                 store: store.clone(),
-                kept: records::open_kept(directory.path()).unwrap(),
                 network: Arc::clone(&network),
-                neighbours: Arc::new(all.clone()),
+                members: Arc::new(all.clone()),
                 transfers: transfers.clone(),
-                signer: Arc::new(Hashing(own)),
-                registry: Arc::new(Hashing(own)),
-                seed: number.into(),
-            })
+                key: Arc::new(Hashing(own)),
+                keeps_all: false,
+            };
+            TeamCache::start(parts).unwrap()
         });
         let lease_events = Arc::new(Mutex::new(Vec::new()));
         let watched = Arc::clone(&lease_events);
@@ -292,9 +240,8 @@ impl Node {
             engine: engine.clone(),
             network: Arc::clone(&network),
             transfers: transfers.clone(),
-            records: records.clone(),
-            signer: Arc::new(Hashing(own)),
-            verifier: Arc::new(Hashing(own)),
+            cache: cache.clone(),
+            key: Arc::new(Hashing(own)),
             capabilities: Capabilities::new(PLATFORM, 8, 1024),
             slots,
             policy: LeasePolicy::default(),
@@ -302,12 +249,13 @@ impl Node {
             seed: u64::from(number),
             watcher: Box::new(move |event| watched.lock().push(event)),
         });
-        let (deliverer, served, records) = (leasing.clone(), transfers.clone(), records.clone());
+        let (deliverer, served, serving, members) =
+            (leasing.clone(), transfers.clone(), cache.clone(), all.clone());
         let transfer_delay_s = Arc::new(AtomicU64::new(0));
         let delay_s = Arc::clone(&transfer_delay_s);
         let pump = tokio::spawn(async move {
             while let Some(event) = events.recv().await {
-                all.update(&event);
+                all.update(&event, serving.as_ref());
                 match deliverer.deliver(event).await {
                     Some(NetworkEvent::Incoming {
                         peer,
@@ -323,9 +271,9 @@ impl Node {
                             _ => served.serve(peer, stream),
                         }
                     }
-                    Some(NetworkEvent::Incoming { peer, service: Service::Records, stream }) => {
-                        if let Some(records) = &records {
-                            records.serve(peer, stream);
+                    Some(NetworkEvent::Incoming { peer, service: Service::Cache, stream }) => {
+                        if let Some(cache) = &serving {
+                            cache.serve(peer, stream, Arc::new(deliverer.clone()));
                         }
                     }
                     _ => {}
@@ -340,6 +288,8 @@ impl Node {
             engine,
             transfers,
             leasing,
+            cache,
+            members,
             events,
             transfer_delay_s,
             pump,

@@ -129,7 +129,7 @@ fn a_restarted_member_reconnects_without_a_ticket() {
         }
         let mut founder = founder.restart(config()).await;
         founder.connected(peer).await;
-        let stream = founder.started.network.open(peer, Service::Records).await.unwrap();
+        let stream = founder.started.network.open(peer, Service::Cache).await.unwrap();
         assert_eq!(exchange(stream, b"again").await, b"again");
         assert_eq!(network.own(), peer);
     });

@@ -145,4 +145,4 @@ pub(crate) async fn exchange(mut stream: BoxStream, bytes: &[u8]) -> Vec<u8> {
     answer
 }
 
-pub(crate) const SERVICES: [Service; 3] = [Service::Claim, Service::Transfer, Service::Records];
+pub(crate) const SERVICES: [Service; 3] = [Service::Claim, Service::Transfer, Service::Cache];

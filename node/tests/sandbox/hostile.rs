@@ -378,7 +378,7 @@ fn what_is_shared() {
         spec.inputs.insert(path("/in/small"), Input::file(world.put("small")));
         let source = tempfile::tempdir().unwrap();
         std::fs::write(source.path().join("f"), vec![b'y'; 1_100_000]).unwrap();
-        let tree = world.store.put_tree(source.path()).unwrap();
+        let tree = world.store.trees().put_tree(source.path()).unwrap();
         spec.inputs.insert(path("/tree"), Input::tree(tree));
         spec.stdin = Some(super::world::value(stored));
     };

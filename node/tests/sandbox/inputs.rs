@@ -104,7 +104,7 @@ fn large_twice() {
     let big = large(&world, b'x');
     // A materialised tree gives the file a second name in the store.
     let tree = world.tree(&[("big", TreeEntry::File { name: big, executable: false })]);
-    world.store.tree_directory(tree).unwrap();
+    world.store.trees().tree_directory(tree).unwrap();
     let mut spec =
         world.script("[ /in/a -ef /in/b ] && echo the same; cat /in/a /in/b | cksum", &["cat"]);
     world.add_program(&mut spec, "/usr/bin/cksum");

@@ -63,7 +63,7 @@ pub(crate) fn python(world: &World, script: &str) -> Option<ThunkSpec> {
         let at = library.path().join(module);
         let place = path(at.to_str()?);
         let input = if at.is_dir() {
-            mesh_protocol::thunk::Input::tree(world.store.put_tree(&at).ok()?)
+            mesh_protocol::thunk::Input::tree(world.store.trees().put_tree(&at).ok()?)
         } else {
             mesh_protocol::thunk::Input::file(world.put_file(&at))
         };
@@ -77,7 +77,7 @@ pub(crate) fn python(world: &World, script: &str) -> Option<ThunkSpec> {
     }
     spec.inputs.insert(
         path(dynamic.to_str()?),
-        mesh_protocol::thunk::Input::tree(world.store.put_tree(&dynamic).ok()?),
+        mesh_protocol::thunk::Input::tree(world.store.trees().put_tree(&dynamic).ok()?),
     );
     Some(spec)
 }

@@ -5,15 +5,17 @@ use std::sync::Arc;
 
 use mesh_events::Events;
 use mesh_node::driver::{Driver, DriverParts};
-use mesh_node::leasing::{Leasing, LeasingParts, Signer, Verifier};
+use mesh_node::leasing::{Leasing, LeasingParts};
 use mesh_node::net::memory::MemoryMesh;
 use mesh_node::net::{NetworkEvent, Service};
 use mesh_node::transfer::Transfers;
+use mesh_protocol::membership::SigningKey;
 use mesh_protocol::name::{OutputRef, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::force::ForcePolicy;
 use mesh_protocol::sched::lease::{LeaseEvent, LeasePolicy};
 use mesh_protocol::thunk::{Input, OutputObject, Platform, Thunk};
+use mesh_protocol::wire::admission::Verifier;
 use mesh_protocol::wire::claim::Capabilities;
 use mesh_sandbox::{Engine, SandboxEngine, SandboxOptions};
 use mesh_store::{Store, StoreOptions};
@@ -31,14 +33,18 @@ pub(crate) const CASES: &[Case] = &[
 /// Signs with zeros: other tests cover signatures.
 struct Unsigned;
 
-impl Signer for Unsigned {
+impl SigningKey for Unsigned {
+    fn public(&self) -> [u8; 32] {
+        [0; 32]
+    }
+
     fn sign(&self, _: &[u8]) -> [[u8; 32]; 2] {
         [[0; 32]; 2]
     }
 }
 
 impl Verifier for Unsigned {
-    fn verify(&self, _: PeerId, _: &[u8], signature: &[[u8; 32]; 2]) -> bool {
+    fn verify(&self, _: &[u8; 32], _: &[u8], signature: &[[u8; 32]; 2]) -> bool {
         *signature == [[0; 32]; 2]
     }
 }
@@ -68,9 +74,8 @@ async fn join(
         engine,
         network,
         transfers: transfers.clone(),
-        records: None,
-        signer: Arc::new(Unsigned),
-        verifier: Arc::new(Unsigned),
+        cache: None,
+        key: Arc::new(Unsigned),
         capabilities,
         slots,
         policy: LeasePolicy::default(),

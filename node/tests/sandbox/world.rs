@@ -68,7 +68,7 @@ impl World {
 
     pub(crate) fn tree(&self, entries: &[(&str, TreeEntry)]) -> ValueName {
         let entries = entries.iter().map(|(name, entry)| ((*name).to_owned(), entry.clone()));
-        self.store.put_tree_value(&Tree::new(entries.collect()).unwrap()).unwrap()
+        self.store.trees().put_tree_value(&Tree::new(entries.collect()).unwrap()).unwrap()
     }
 
     pub(crate) fn bytes(&self, name: ValueName) -> Vec<u8> {

@@ -1,6 +1,6 @@
 //! Limits of the copies of results that members keep for each other.
 
-use super::records::{RECORD_BYTES, RECORDS_MESSAGE_BYTES};
+use super::records::RECORD_BYTES;
 use crate::time::Span;
 
 /// Number of present members that keep a result. Any two of them may fail at once.
@@ -12,9 +12,6 @@ pub const COPY_WINDOW: usize = 2 * COPIES;
 /// Maximum number of results whose copies are on their way: about 30 MB of memory. A sweep finds the others.
 pub const COPIES_KEPT: usize = 100_000;
 
-/// Maximum total size of the attestations in a ledger that is migrated, in bytes.
-pub const COPIES_KEPT_BYTES: u64 = 128 * 1024 * 1024;
-
 /// Time after which members no longer keep or use a copy.
 pub const COPY_LIFE: Span = Span::from_s(400 * 24 * 60 * 60);
 
@@ -24,8 +21,8 @@ pub const COPY_FRESH: Span = Span::from_s(24 * 60 * 60);
 /// Maximum number of results in one message.
 pub const COPIES_BATCH: usize = 128;
 
-/// Maximum size of a message about copies, in bytes.
-pub const COPIES_MESSAGE_BYTES: u64 = COPIES_BATCH as u64 * RECORD_BYTES + RECORDS_MESSAGE_BYTES;
+/// Maximum size of a message of the team cache, in bytes: a batch of the largest results, and the providers of a look-up.
+pub const CACHE_MESSAGE_BYTES: u64 = COPIES_BATCH as u64 * RECORD_BYTES + 1024 * 1024;
 
 /// Size of the outputs at which a batch is full. A build that starts meanwhile shares the line with it.
 pub const COPIES_BATCH_BYTES: u64 = 1024 * 1024;
@@ -63,6 +60,9 @@ pub const COPIES_FAR_DELAY: Span = Span::from_s(20);
 /// Interval at which a node compares its summary with those of the other keepers, and time for which it waits for an
 /// absent one.
 pub const COPIES_COMPARE: Span = Span::from_s(30 * 60);
+
+/// Maximum number of days in a summary: those of [`COPY_LIFE`], with a margin for wrong clocks.
+pub const SUMMARY_DAYS: usize = 512;
 
 /// Maximum number of brief ids in one message.
 pub const BRIEF_IDS: usize = 4096;

@@ -3,16 +3,11 @@
 use super::lease::LEASE_POOL_CORES;
 use crate::time::Span;
 
-/// Maximum size of an encoded record, in bytes: a reduction of about a hundred outputs. Larger
-/// reductions are not published. They took the longest to run, but a message must have space for
-/// many others.
+/// Maximum size of an attestation, in bytes: a reduction of about a hundred outputs. Larger ones are not shared. They took
+/// the longest to run, but a message must have space for many others.
 pub const RECORD_BYTES: u64 = 16 * 1024;
 
-/// Maximum size of a message about records, in either direction: about a second at ten megabits per
-/// second.
-pub const RECORDS_MESSAGE_BYTES: u64 = 1024 * 1024;
-
-/// Maximum number of records in one message: about 60 kB of ordinary ones.
+/// Maximum number of provider records in one message.
 pub const RECORDS_BATCH: usize = 256;
 
 /// Maximum number of keys in one query.
@@ -70,11 +65,14 @@ pub const LOOKUP_TIMEOUT: Span = Span::from_s(2);
 /// Maximum size of one shared result of a command or a suite of tests, without its outputs: about 100,000 observations.
 pub const SHARED_RESULT_BYTES: u64 = 16 * 1024 * 1024;
 
-/// Deadline for fetching shared results, and for handing them to other members.
+/// Deadline for fetching a shared result.
 pub const RESULTS_TIMEOUT: Span = Span::from_s(4);
 
 /// Number of recent requesters that are asked for a reduction, in addition to the members that store its record.
 pub const LOOKUP_REQUESTERS: usize = 3;
+
+/// Number of asked members from which a search follows no provider record.
+pub const LOOKUP_PEERS: usize = 40;
 
 /// Time that a key waits for others to share one query.
 pub const LOOKUP_GATHER: Span = Span::from_ms(1);
@@ -107,17 +105,11 @@ pub const RECORDS_KEPT: usize = 200_000;
 /// Maximum number of records that a node stores for one publisher.
 pub const RECORDS_KEPT_PER_PUBLISHER: usize = 50_000;
 
-/// Maximum total size of the records that a node stores for others.
-pub const RECORDS_KEPT_BYTES: u64 = 128 * 1024 * 1024;
-
-/// Maximum total size of the records that a node stores for one publisher.
-pub const RECORDS_KEPT_PER_PUBLISHER_BYTES: u64 = 32 * 1024 * 1024;
-
-/// Maximum number of streams on which peers query this node for records.
-pub const RECORDS_SERVED: usize = 256;
+/// Maximum number of streams on which peers use the cache of this node.
+pub const RECORDS_SERVED: usize = 512;
 
 /// Maximum number of those from one peer.
-pub const RECORDS_SERVED_PER_PEER: usize = 8;
+pub const RECORDS_SERVED_PER_PEER: usize = 16;
 
 /// Time after which a record stream without queries is closed.
 pub const RECORDS_IDLE: Span = Span::from_s(30);

@@ -4,7 +4,7 @@
 //! them, two parts of a mesh would never meet again.
 
 use super::members::is_absent;
-use super::{Member, Registry, SigningKey};
+use super::{Book, Member};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::wire::admission::Roles;
@@ -14,7 +14,7 @@ fn is_gone(member: &Member, now_s: u64) -> bool {
     certificate.expires_s() <= now_s || is_absent(&certificate.member.grant, member.seen_s, now_s)
 }
 
-impl<K: SigningKey> Registry<K> {
+impl Book {
     /// Returns the members that are no longer listed, and that this node should dial now and then.
     pub fn absent(&self) -> impl ExactSizeIterator<Item = (PeerId, &Member)> + Clone {
         self.annex.absent.iter().map(|(peer, member)| (*peer, member))

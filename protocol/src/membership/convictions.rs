@@ -1,11 +1,11 @@
 //! Volunteers, and the convictions that exclude them. A node never drops a conviction.
 
-use super::{Denied, Registry, SigningKey};
+use super::{Book, Denied, Registry, SigningKey};
 use crate::limits;
 use crate::peer::PeerId;
-use crate::wire::admission::{Certificate, Conviction, PeerRegistry as _, Roles, TicketId};
+use crate::wire::admission::{Certificate, Conviction, Roles, TicketId};
 
-impl<K: SigningKey> Registry<K> {
+impl Book {
     /// Returns true if the peer, which may be this node, has the certificate of a volunteer.
     pub fn is_volunteer(&self, peer: PeerId) -> bool {
         let certificate = match peer == self.own {
@@ -15,27 +15,9 @@ impl<K: SigningKey> Registry<K> {
         certificate.is_some_and(|it| it.member.grant.roles == Roles::VOLUNTEER)
     }
 
-    /// Signs and applies a conviction of a volunteer.
-    pub fn convict(&mut self, peer: PeerId, now_s: u64) -> Result<Conviction, Denied> {
-        let judge = self.certificate().ok_or(Denied::UnknownMember)?.clone();
-        let mut conviction = Conviction { peer, judge, at_s: now_s, signature: [[0; 32]; 2] };
-        conviction.signature = self.node.sign(&conviction.signed_bytes()?);
-        match self.learn_conviction(&conviction) || self.is_convicted(peer) {
-            true => Ok(conviction),
-            false => Err(Denied::Revocations),
-        }
-    }
-
     /// Returns all known convictions.
     pub fn convictions(&self) -> impl Iterator<Item = &Conviction> {
         self.convictions.values()
-    }
-
-    /// Continues with saved convictions.
-    pub fn with_convictions(mut self, convictions: Vec<Conviction>) -> Self {
-        self.convictions = convictions.into_iter().map(|it| (it.peer, it)).collect();
-        self.remove_excluded();
-        self
     }
 
     /// Returns true if there is a conviction of the peer.
@@ -81,5 +63,25 @@ impl<K: SigningKey> Registry<K> {
         self.remove_excluded();
         (self.changes.state, self.changes.annex) = (true, true);
         true
+    }
+}
+
+impl<K: SigningKey> Registry<K> {
+    /// Signs and applies a conviction of a volunteer.
+    pub fn convict(&mut self, peer: PeerId, now_s: u64) -> Result<Conviction, Denied> {
+        let judge = self.certificate().ok_or(Denied::UnknownMember)?.clone();
+        let mut conviction = Conviction { peer, judge, at_s: now_s, signature: [[0; 32]; 2] };
+        conviction.signature = self.node.sign(&conviction.signed_bytes()?);
+        match self.learn_conviction(&conviction) || self.is_convicted(peer) {
+            true => Ok(conviction),
+            false => Err(Denied::Revocations),
+        }
+    }
+
+    /// Continues with saved convictions.
+    pub fn with_convictions(mut self, convictions: Vec<Conviction>) -> Self {
+        self.convictions = convictions.into_iter().map(|it| (it.peer, it)).collect();
+        self.remove_excluded();
+        self
     }
 }

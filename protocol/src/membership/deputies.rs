@@ -32,7 +32,7 @@ impl<'a, K: SigningKey> Deputies<'a, K> {
 
     /// Returns the tickets of this node for its deputies; `None` if it has none.
     pub fn shared_tickets(&self, now_s: u64) -> Option<SharedTickets> {
-        let all = self.0.state.issued.values();
+        let all = self.0.book.state.issued.values();
         let own = all.filter(|it| it.issuer() == Some(self.0.own) && it.expires_s > now_s);
         let shared = own.map(|&IssuedTicket { secret, roles, uses_left, expires_s, .. }| {
             SharedTicket { secret, roles, uses_left, expires_s }
@@ -51,16 +51,16 @@ impl<'a, K: SigningKey> Deputies<'a, K> {
             .roles(issuer, now_s)
             .filter(|it| it.include(Roles::ADMIN) && self.0.is_admin(now_s))?;
         let certificate = self.0.member(issuer)?.certificate.clone();
-        self.0.state.issued.retain(|_, it| it.expires_s > now_s || it.issuer().is_none());
+        self.0.book.state.issued.retain(|_, it| it.expires_s > now_s || it.issuer().is_none());
         let mut answer = Vec::new();
         for &SharedTicket { secret, roles, uses_left, expires_s } in &tickets.0 {
             let ticket = secret.id();
             let is_revoked = self.0.is_revoked(ticket.as_closing())
                 || self.0.is_revoked(Cohort::of_ticket(ticket).as_peer());
             // The other half is for this node's own.
-            let has_room = self.0.state.issued.len() < limits::TICKETS_KEPT / 2;
+            let has_room = self.0.book.state.issued.len() < limits::TICKETS_KEPT / 2;
             if has_room
-                && !self.0.state.issued.contains_key(&ticket)
+                && !self.0.book.state.issued.contains_key(&ticket)
                 && expires_s > now_s
                 && Ticket::is_for_jobs(roles, 2)
             {
@@ -69,7 +69,7 @@ impl<'a, K: SigningKey> Deputies<'a, K> {
                     .state
                     .issued
                     .insert(ticket, IssuedTicket { secret, roles, uses_left, expires_s, redeemed });
-                self.0.changes.state = true;
+                self.0.book.changes.state = true;
             }
             answer.extend(
                 self.limit_uses(ticket, if is_revoked { 0 } else { uses_left })
@@ -86,8 +86,8 @@ impl<'a, K: SigningKey> Deputies<'a, K> {
 
     /// Returns the uses that are left.
     fn limit_uses(&mut self, ticket: TicketId, uses: u32) -> Option<u32> {
-        let issued = self.0.state.issued.get_mut(&ticket)?;
-        self.0.changes.state |= uses < issued.uses_left;
+        let issued = self.0.book.state.issued.get_mut(&ticket)?;
+        self.0.book.changes.state |= uses < issued.uses_left;
         issued.uses_left = issued.uses_left.min(uses);
         Some(issued.uses_left)
     }
@@ -96,7 +96,7 @@ impl<'a, K: SigningKey> Deputies<'a, K> {
     /// revoked, which all members pass on.
     pub fn exist_for(&self, ticket: TicketId) -> bool {
         let mut others = self.0.members().chain(self.0.absent());
-        self.0.state.issued.get(&ticket).is_some_and(|it| it.issuer().is_some())
+        self.0.book.state.issued.get(&ticket).is_some_and(|it| it.issuer().is_some())
             && others.any(|(_, it)| it.certificate.member.grant.roles.include(Roles::ADMIN))
     }
 }

@@ -55,13 +55,13 @@ impl<K: SigningKey> Registry<K> {
         let is_new = !self.is_volunteer(by)
             && self.refusers.len() < limits::MEMBERS_KEPT
             && self.refusers.insert(by);
-        self.changes.state |= is_new;
+        self.book.changes.state |= is_new;
         is_new
     }
 
     /// Records that a member treats this node as a member. Revocations are permanent, so its refusal was false.
     pub fn record_acceptance(&mut self, by: PeerId) {
-        self.changes.state |= self.refusers.remove(&by);
+        self.book.changes.state |= self.refusers.remove(&by);
     }
 
     /// Returns true if a member may have been revoked together with this node. A refuser is not avoided on its own
@@ -86,7 +86,7 @@ impl<K: SigningKey> Registry<K> {
     /// Returns the refusers that are not revoked. The admin in doubt cannot clear itself by revoking them.
     fn credible_refusers(&self) -> impl Iterator<Item = PeerId> {
         self.refusers.iter().copied().filter(move |by| {
-            self.state.revocations.get(by).is_none_or(|revocation| {
+            self.book.state.revocations.get(by).is_none_or(|revocation| {
                 self.doubted().any(|admin| revocation.signer() == Some(admin))
             })
         })

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Denied, Registry, SigningKey};
+use super::{Book, Denied, Registry, SigningKey};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::time::Span;
-use crate::wire::admission::{Certificate, Grant, PeerRegistry as _};
+use crate::wire::admission::{Certificate, Grant};
 use crate::wire::roster::{Roster, RosterMember};
 
 /// Precision of the time when a member was last seen.
@@ -45,7 +45,7 @@ pub(super) fn is_absent(grant: &Grant, seen_s: u64, now_s: u64) -> bool {
     seen_s.max(grant.issued_s).saturating_add(patience.s()) <= now_s
 }
 
-impl<K: SigningKey> Registry<K> {
+impl Book {
     /// Returns all other known members that are not revoked.
     pub fn members(&self) -> impl Iterator<Item = (PeerId, &Member)> {
         self.state.members.iter().map(|(peer, member)| (*peer, member))
@@ -70,22 +70,6 @@ impl<K: SigningKey> Registry<K> {
         self.changes.state |= listed.is_some();
         self.changes.annex |= absent.is_some();
         listed.or(absent)
-    }
-
-    /// Adds a member that has just shown its own certificate.
-    pub fn add_connected(&mut self, certificate: Certificate, now_s: u64) {
-        self.state.forgotten.remove(&certificate.peer());
-        if self.has_mesh_key() {
-            // The founder needs only the address in a ticket.
-            self.repair.take_if(|(ticket, _)| ticket.issuer == certificate.peer());
-        }
-        // This node may have missed the renewal by the admin that is now revoked.
-        if self.can_rescue(&certificate)
-            && let Some(member) = self.remove(certificate.peer())
-        {
-            return self.strand(Member { certificate, ..member });
-        }
-        self.learn_member(certificate, &[], (now_s, now_s));
     }
 
     /// Adds or updates a member whose certificate was verified, and which some node met at
@@ -149,7 +133,7 @@ impl<K: SigningKey> Registry<K> {
             self.state.forgotten.get(&peer).is_some_and(|since_s| seen_s <= *since_s);
         let grant = &certificate.member.grant;
         !self.excludes(certificate)
-            && !self.has_left(certificate)
+            && !self.state.has_left(certificate)
             && !is_forgotten
             && !is_absent(grant, seen_s, now_s)
     }
@@ -222,5 +206,23 @@ impl<K: SigningKey> Registry<K> {
             farewells: self.state.farewells.values().cloned().collect(),
             note: None,
         }
+    }
+}
+
+impl<K: SigningKey> Registry<K> {
+    /// Adds a member that has just shown its own certificate.
+    pub fn add_connected(&mut self, certificate: Certificate, now_s: u64) {
+        self.state.forgotten.remove(&certificate.peer());
+        if self.has_mesh_key() {
+            // The founder needs only the address in a ticket.
+            self.repair.take_if(|(ticket, _)| ticket.issuer == certificate.peer());
+        }
+        // This node may have missed the renewal by the admin that is now revoked.
+        if self.can_rescue(&certificate)
+            && let Some(member) = self.remove(certificate.peer())
+        {
+            return self.strand(Member { certificate, ..member });
+        }
+        self.learn_member(certificate, &[], (now_s, now_s));
     }
 }

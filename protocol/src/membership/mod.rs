@@ -15,7 +15,7 @@
 //! ```
 //!
 //! [`Registry`] is the state machine. Its methods take the time of the wall clock, in seconds since 1970, and return
-//! the statements to send. The driver writes [`State`] and [`Annex`] when [`Registry::take_changes`] reports a change.
+//! the statements to send. The driver writes [`State`] and [`Annex`] when [`Book::take_changes`] reports a change.
 
 mod absent;
 mod convictions;
@@ -38,6 +38,7 @@ mod tests;
 mod tickets;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Deref, DerefMut};
 
 use thiserror::Error;
 
@@ -96,27 +97,132 @@ pub enum Denied {
     Codec(#[from] CodecError),
 }
 
-/// Membership of one node in one mesh.
+/// What a node knows about its mesh: the members, and the statements that end memberships. It has no key, and signs nothing.
 #[derive(Clone, Debug)]
-pub struct Registry<K> {
-    node: K,
+pub struct Book {
     own: PeerId,
-    mesh_key: Option<K>,
     state: State,
     annex: Annex,
-    /// Members that have refused this node as revoked.
-    refusers: BTreeSet<PeerId>,
     changes: Changes,
     /// Convictions, by volunteer. They are saved whenever the annex is.
     convictions: BTreeMap<PeerId, Conviction>,
-    /// Maximum life of an ephemeral node, which is never restarted.
-    lifetime: Option<Span>,
-    /// Ticket that this member is about to redeem, with the name that it requests.
-    repair: Option<(Ticket, String)>,
     /// Number of known revocations that each admin has signed.
     revocation_counts: BTreeMap<PeerId, usize>,
     /// True if [`Registry::follow_revocations`] may have work.
     has_consequences: bool,
+}
+
+impl Book {
+    /// Returns the id of this node.
+    pub fn own(&self) -> PeerId {
+        self.own
+    }
+
+    /// Returns the id of the mesh.
+    pub fn mesh(&self) -> MeshId {
+        self.state.mesh
+    }
+
+    /// Returns the display name of this node.
+    pub fn name(&self) -> &str {
+        match &self.state.own {
+            Some(own) => &own.member.grant.name,
+            None => &self.state.name,
+        }
+    }
+
+    /// Returns the certificate of this node; `None` until its ticket is redeemed.
+    pub fn certificate(&self) -> Option<&Certificate> {
+        self.state.own.as_ref()
+    }
+
+    /// Returns true if this node will leave soon for good.
+    pub fn is_ephemeral(&self) -> bool {
+        self.state.is_ephemeral
+    }
+
+    /// Returns the facts of the file `membership`.
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// Returns the further facts.
+    pub fn annex(&self) -> &Annex {
+        &self.annex
+    }
+
+    /// Returns the parts that have changed since [`Self::take_changes`].
+    pub fn changes(&self) -> Changes {
+        self.changes
+    }
+
+    /// Returns the parts that have changed, which count as saved from now on.
+    pub fn take_changes(&mut self) -> Changes {
+        std::mem::take(&mut self.changes)
+    }
+
+    /// Marks parts as changed again, because they could not be saved.
+    pub fn return_changes(&mut self, changes: Changes) {
+        self.changes.state |= changes.state;
+        self.changes.annex |= changes.annex;
+    }
+
+    /// Panics if an invariant is broken. The cost is linear in the number of members.
+    pub fn assert_invariants(&self) {
+        let (listed, absent) = (&self.state.members, &self.annex.absent);
+        assert!(listed.len() <= limits::MEMBERS_KEPT && absent.len() <= limits::ABSENT_KEPT);
+        assert!(self.annex.sponsors.len() <= limits::SPONSORS_KEPT);
+        assert!(absent.keys().all(|peer| !listed.contains_key(peer)), "listed and absent");
+        for (peer, member) in listed.iter().chain(absent) {
+            assert!(*peer == member.certificate.peer() && *peer != self.own);
+            assert!(!self.excludes(&member.certificate), "{peer:?} is excluded, but known");
+            assert!(!self.state.has_left(&member.certificate), "{peer:?} has left, but is known");
+        }
+        let by_admins = self.state.revocations.values().filter(|it| it.admin.is_some()).count();
+        assert_eq!(self.revocation_counts.values().sum::<usize>(), by_admins);
+    }
+
+    /// Returns true if there is a revocation of a peer.
+    pub fn is_revoked(&self, peer: PeerId) -> bool {
+        self.state.revocations.contains_key(&peer)
+    }
+
+    /// Returns true if a revocation or a conviction ends a certificate.
+    pub fn excludes(&self, certificate: &Certificate) -> bool {
+        let chain = certificate.admin.iter().chain([&certificate.member]);
+        let tickets = chain.filter_map(|it| it.grant.known_ticket().map(Cohort::as_peer));
+        let peers = [Some(certificate.peer()), certificate.signer(), self.sponsor(certificate)];
+        peers.into_iter().flatten().chain(tickets).any(|peer| self.is_revoked(peer))
+            || self.has_conviction(certificate)
+    }
+}
+
+/// Membership of one node in one mesh: its [`Book`], and the keys with which it joins, admits, renews and revokes.
+#[derive(Clone, Debug)]
+pub struct Registry<K> {
+    book: Book,
+    node: K,
+    mesh_key: Option<K>,
+    /// Members that have refused this node as revoked.
+    refusers: BTreeSet<PeerId>,
+    /// Maximum life of an ephemeral node, which is never restarted.
+    lifetime: Option<Span>,
+    /// Ticket that this member is about to redeem, with the name that it requests.
+    repair: Option<(Ticket, String)>,
+}
+
+impl<K> Deref for Registry<K> {
+    type Target = Book;
+
+    fn deref(&self) -> &Book {
+        &self.book
+    }
+}
+
+impl<K> DerefMut for Registry<K> {
+    fn deref_mut(&mut self) -> &mut Book {
+        &mut self.book
+    }
 }
 
 impl<K: SigningKey> Registry<K> {
@@ -150,29 +256,22 @@ impl<K: SigningKey> Registry<K> {
         for admin in state.revocations.values().filter_map(|revocation| revocation.signer()) {
             *revocation_counts.entry(admin).or_default() += 1;
         }
-        let mut restored = Self {
-            node,
+        let mesh_key = mesh_key.filter(|key| key.public() == state.mesh.0);
+        let mut annex = annex.unwrap_or_else(|| Annex::new(state.mesh, own));
+        // A crash between the two files may have changed one without the other.
+        annex.absent.retain(|peer, _| !state.members.contains_key(peer));
+        let (changes, convictions) = Default::default();
+        let mut book = Book {
             own,
-            mesh_key: mesh_key.filter(|key| key.public() == state.mesh.0),
-            annex: annex.unwrap_or_else(|| Annex::new(state.mesh, own)),
             state,
-            refusers,
-            changes: Changes::default(),
-            lifetime: None,
-            repair: None,
-            convictions: BTreeMap::new(),
+            annex,
+            changes,
+            convictions,
             revocation_counts,
             has_consequences: true,
         };
-        // A crash between the two files may have changed one without the other.
-        restored.annex.absent.retain(|peer, _| !restored.state.members.contains_key(peer));
-        restored.remove_excluded();
-        restored
-    }
-
-    /// Returns the id of this node.
-    pub fn own(&self) -> PeerId {
-        self.own
+        book.remove_excluded();
+        Self { book, node, mesh_key, refusers, lifetime: None, repair: None }
     }
 
     /// Returns the key of this node.
@@ -180,32 +279,9 @@ impl<K: SigningKey> Registry<K> {
         &self.node
     }
 
-    /// Returns the id of the mesh.
-    pub fn mesh(&self) -> MeshId {
-        self.state.mesh
-    }
-
     /// Returns true if the key of the mesh is on this machine.
     pub fn has_mesh_key(&self) -> bool {
         self.mesh_key.is_some()
-    }
-
-    /// Returns the display name of this node.
-    pub fn name(&self) -> &str {
-        match &self.state.own {
-            Some(own) => &own.member.grant.name,
-            None => &self.state.name,
-        }
-    }
-
-    /// Returns the certificate of this node; `None` until its ticket is redeemed.
-    pub fn certificate(&self) -> Option<&Certificate> {
-        self.state.own.as_ref()
-    }
-
-    /// Returns true if this node will leave soon for good.
-    pub fn is_ephemeral(&self) -> bool {
-        self.state.is_ephemeral
     }
 
     /// Returns the current roles of a member; `None` if the peer is not a member, or if this node avoids it.
@@ -216,47 +292,6 @@ impl<K: SigningKey> Registry<K> {
         };
         (certificate.expires_s() > now_s && !self.is_revoked(peer) && !self.avoids(peer))
             .then_some(certificate.member.grant.roles)
-    }
-
-    /// Returns the facts of the file `membership`.
-    pub fn state(&self) -> &State {
-        &self.state
-    }
-
-    /// Returns the further facts.
-    pub fn annex(&self) -> &Annex {
-        &self.annex
-    }
-
-    /// Returns the parts that have changed since [`Registry::take_changes`].
-    pub fn changes(&self) -> Changes {
-        self.changes
-    }
-
-    /// Returns the parts that have changed, which count as saved from now on.
-    pub fn take_changes(&mut self) -> Changes {
-        std::mem::take(&mut self.changes)
-    }
-
-    /// Marks parts as changed again, because they could not be saved.
-    pub fn return_changes(&mut self, changes: Changes) {
-        self.changes.state |= changes.state;
-        self.changes.annex |= changes.annex;
-    }
-
-    /// Panics if an invariant is broken. The cost is linear in the number of members.
-    pub fn assert_invariants(&self) {
-        let (listed, absent) = (&self.state.members, &self.annex.absent);
-        assert!(listed.len() <= limits::MEMBERS_KEPT && absent.len() <= limits::ABSENT_KEPT);
-        assert!(self.annex.sponsors.len() <= limits::SPONSORS_KEPT);
-        assert!(absent.keys().all(|peer| !listed.contains_key(peer)), "listed and absent");
-        for (peer, member) in listed.iter().chain(absent) {
-            assert!(*peer == member.certificate.peer() && *peer != self.own);
-            assert!(!self.excludes(&member.certificate), "{peer:?} is excluded, but known");
-            assert!(!self.has_left(&member.certificate), "{peer:?} has left, but is known");
-        }
-        let by_admins = self.state.revocations.values().filter(|it| it.admin.is_some()).count();
-        assert_eq!(self.revocation_counts.values().sum::<usize>(), by_admins);
     }
 
     /// Others reject what an admin signs outside the validity of its own grant.
@@ -310,15 +345,11 @@ impl<K: SigningKey> Verifier for Registry<K> {
 
 impl<K: SigningKey> PeerRegistry for Registry<K> {
     fn is_revoked(&self, peer: PeerId) -> bool {
-        self.state.revocations.contains_key(&peer)
+        self.book.is_revoked(peer)
     }
 
     fn excludes(&self, certificate: &Certificate) -> bool {
-        let chain = certificate.admin.iter().chain([&certificate.member]);
-        let tickets = chain.filter_map(|it| it.grant.known_ticket().map(Cohort::as_peer));
-        let peers = [Some(certificate.peer()), certificate.signer(), self.sponsor(certificate)];
-        peers.into_iter().flatten().chain(tickets).any(|peer| self.is_revoked(peer))
-            || self.has_conviction(certificate)
+        self.book.excludes(certificate)
     }
 
     fn awaits_renewal(&self, certificate: &Certificate) -> bool {

@@ -33,7 +33,7 @@ impl<K: SigningKey> Registry<K> {
     /// Returns the certificate that this node received for its ticket, or the current one if that is lost.
     pub(super) fn origin(&self) -> Option<&Certificate> {
         let own = self.certificate()?;
-        let origin = self.annex.origin.as_ref().filter(|_| !is_origin(own));
+        let origin = self.book.annex.origin.as_ref().filter(|_| !is_origin(own));
         Some(origin.filter(|origin| is_same_admission(origin, own)).unwrap_or(own))
     }
 
@@ -150,7 +150,7 @@ impl<K: SigningKey> Registry<K> {
         let known = self.contact(peer).map(|member| &member.certificate);
         let is_replaced =
             known.is_some_and(|it| admission(it).1 > issued_s && it.is_current(now_s));
-        match is_replaced || self.has_left(certificate) {
+        match is_replaced || self.book.state.has_left(certificate) {
             true => Err(Declined::Invalid),
             false => Ok(is_origin(origin)),
         }
@@ -192,12 +192,12 @@ impl<K: SigningKey> Registry<K> {
         if !is_rescue && renewed.expires_s() <= own.expires_s() {
             return Err(Declined::NoLonger);
         }
-        self.annex.origin = Some(origin.clone());
-        self.state.own = Some(renewed);
+        self.book.annex.origin = Some(origin.clone());
+        self.book.state.own = Some(renewed);
         if is_rescue {
             self.refusers.clear();
         }
-        (self.changes.state, self.changes.annex) = (true, true);
+        (self.book.changes.state, self.book.changes.annex) = (true, true);
         Ok(())
     }
 
@@ -215,8 +215,8 @@ impl<K: SigningKey> Registry<K> {
         let expires_s = now_s.saturating_add(limits::FOUNDER_LIFE.s());
         let grant = Grant { issued_s, expires_s, ..own.member.grant.clone() };
         let Ok(renewed) = self.certify(grant, now_s) else { return false };
-        self.state.own = Some(renewed);
-        self.changes.state = true;
+        self.book.state.own = Some(renewed);
+        self.book.changes.state = true;
         true
     }
 }

@@ -1,26 +1,11 @@
 //! Revocations of members. A node never drops one.
 
-use super::{Denied, Registry, SigningKey};
+use super::{Book, Denied, Registry, SigningKey};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::wire::admission::{Cohort, PeerRegistry as _, Revocation, Roles};
 
-impl<K: SigningKey> Registry<K> {
-    /// Revokes a member.
-    pub fn revoke(&mut self, peer: PeerId, now_s: u64) -> Result<Revocation, Denied> {
-        if !self.is_admin(now_s) {
-            return Err(Denied::NotAdmin);
-        }
-        let (key, admin) = self.authority();
-        let (mesh, signature) = (self.state.mesh, [[0; 32]; 2]);
-        let mut revocation = Revocation { mesh, peer, at_s: now_s, admin, signature };
-        revocation.signature = key.sign(&revocation.signed_bytes()?);
-        match self.learn_revocation(&revocation) || self.is_revoked(peer) {
-            true => Ok(revocation),
-            false => Err(Denied::Revocations),
-        }
-    }
-
+impl Book {
     /// Returns all known revocations.
     pub fn revocations(&self) -> impl Iterator<Item = &Revocation> {
         self.state.revocations.values()
@@ -69,11 +54,29 @@ impl<K: SigningKey> Registry<K> {
     /// Removes the listed and absent members that are excluded or have left.
     pub(super) fn remove_excluded(&mut self) {
         let all = self.members().chain(self.absent());
-        let out =
-            all.filter(|(_, it)| self.excludes(&it.certificate) || self.has_left(&it.certificate));
+        let out = all.filter(|(_, it)| {
+            self.excludes(&it.certificate) || self.state.has_left(&it.certificate)
+        });
         let out: Vec<PeerId> = out.map(|(peer, _)| peer).collect();
         for peer in out {
             self.remove(peer).into_iter().for_each(|member| self.strand(member));
+        }
+    }
+}
+
+impl<K: SigningKey> Registry<K> {
+    /// Revokes a member.
+    pub fn revoke(&mut self, peer: PeerId, now_s: u64) -> Result<Revocation, Denied> {
+        if !self.is_admin(now_s) {
+            return Err(Denied::NotAdmin);
+        }
+        let (key, admin) = self.authority();
+        let (mesh, signature) = (self.state.mesh, [[0; 32]; 2]);
+        let mut revocation = Revocation { mesh, peer, at_s: now_s, admin, signature };
+        revocation.signature = key.sign(&revocation.signed_bytes()?);
+        match self.learn_revocation(&revocation) || self.is_revoked(peer) {
+            true => Ok(revocation),
+            false => Err(Denied::Revocations),
         }
     }
 

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Registry, SigningKey};
+use super::Book;
 use crate::limits;
 use crate::peer::PeerId;
 use crate::wire::admission::Certificate;
@@ -32,18 +32,13 @@ pub(super) fn admission(certificate: &Certificate) -> (PeerId, u64) {
     (certificate.peer(), certificate.member.grant.issued_s)
 }
 
-impl<K: SigningKey> Registry<K> {
+impl Book {
     /// Returns the admin that admitted the holder of a certificate, if this node knows it.
     pub(super) fn sponsor(&self, certificate: &Certificate) -> Option<PeerId> {
         if is_origin(certificate) {
             return certificate.signer();
         }
         self.annex.sponsors.get(&admission(certificate)).map(|sponsor| sponsor.admin)
-    }
-
-    /// Returns true if this node knows that the admin has admitted the peer, which is not ephemeral.
-    pub fn has_sponsor(&self, peer: PeerId, admin: PeerId) -> bool {
-        self.annex.sponsors.range((peer, 0)..=(peer, u64::MAX)).any(|(_, it)| it.admin == admin)
     }
 
     /// Records what a verified certificate shows about its sponsor. Returns false if there is no space.

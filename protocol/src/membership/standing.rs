@@ -1,6 +1,6 @@
 //! The standing of this node: the validity of its certificate, and signs that another machine has its key.
 
-use super::{Registry, SigningKey};
+use super::{Annex, Book, Registry, SigningKey};
 use crate::limits;
 use crate::wire::admission::PeerRegistry as _;
 
@@ -32,6 +32,32 @@ impl Standing {
     }
 }
 
+impl Book {
+    /// Records a report that another machine uses this node's key.
+    pub fn record_clone(&mut self, now_s: u64) {
+        self.changes.annex |= !self.annex.is_cloned(now_s);
+        self.annex.cloned_s = Some(now_s);
+    }
+
+    /// Records the fingerprint of the place where this identity runs, unless it has run before.
+    pub fn record_place(&mut self, place: [u8; 32]) {
+        self.changes.annex |= self.annex.place.is_none();
+        self.annex.place.get_or_insert(place);
+    }
+}
+
+impl Annex {
+    /// Returns true if a member has recently reported that another machine uses this node's key.
+    pub fn is_cloned(&self, now_s: u64) -> bool {
+        self.cloned_s.is_some_and(|at_s| at_s.abs_diff(now_s) < limits::CLONE_REPORT_LIFE.s())
+    }
+
+    /// Returns true if another machine may have this node's key: a member said so, or the identity has moved.
+    pub fn may_be_shared(&self, place: [u8; 32]) -> bool {
+        self.cloned_s.is_some() || self.place.is_some_and(|first| first != place)
+    }
+}
+
 impl<K: SigningKey> Registry<K> {
     /// Returns the validity of this node's certificate.
     pub fn standing(&self, now_s: u64) -> Standing {
@@ -52,27 +78,5 @@ impl<K: SigningKey> Registry<K> {
         } else {
             Standing::Valid
         }
-    }
-
-    /// Records a report that another machine uses this node's key.
-    pub fn record_clone(&mut self, now_s: u64) {
-        self.changes.annex |= !self.is_cloned(now_s);
-        self.annex.cloned_s = Some(now_s);
-    }
-
-    /// Returns true if a member has recently reported that another machine uses this node's key.
-    pub fn is_cloned(&self, now_s: u64) -> bool {
-        self.annex.cloned_s.is_some_and(|at_s| at_s.abs_diff(now_s) < limits::CLONE_REPORT_LIFE.s())
-    }
-
-    /// Records the fingerprint of the place where this identity runs, unless it has run before.
-    pub fn record_place(&mut self, place: [u8; 32]) {
-        self.changes.annex |= self.annex.place.is_none();
-        self.annex.place.get_or_insert(place);
-    }
-
-    /// Returns true if another machine may have this node's key: a member said so, or the identity has moved.
-    pub fn may_be_shared(&self, place: [u8; 32]) -> bool {
-        self.annex.cloned_s.is_some() || self.annex.place.is_some_and(|first| first != place)
     }
 }

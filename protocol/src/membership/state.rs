@@ -75,6 +75,11 @@ pub struct Annex {
 }
 
 impl Annex {
+    /// Returns true if this node knows that the admin has admitted the peer, which is not ephemeral.
+    pub fn has_sponsor(&self, peer: PeerId, admin: PeerId) -> bool {
+        self.sponsors.range((peer, 0)..=(peer, u64::MAX)).any(|(_, it)| it.admin == admin)
+    }
+
     pub(super) fn new(mesh: MeshId, own: PeerId) -> Self {
         Self {
             owner: (mesh, own),

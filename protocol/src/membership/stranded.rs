@@ -5,12 +5,12 @@
 //! itself, tells them of the revocation, and waits for their request.
 
 use super::sponsors::is_origin;
-use super::{Member, Registry, SigningKey};
+use super::{Book, Member};
 use crate::limits;
 use crate::peer::PeerId;
-use crate::wire::admission::{Certificate, PeerRegistry as _, Revocation, Roles};
+use crate::wire::admission::{Certificate, Revocation, Roles};
 
-impl<K: SigningKey> Registry<K> {
+impl Book {
     /// Returns the members that this admin should dial to renew their certificates.
     pub fn stranded(&self) -> impl ExactSizeIterator<Item = PeerId> + Clone {
         self.annex.stranded.keys().copied()
@@ -51,7 +51,7 @@ impl<K: SigningKey> Registry<K> {
             && certificate.signer().is_some_and(|signer| self.is_revoked(signer))
             && !is_origin(certificate)
             && !others.into_iter().flatten().any(|peer| self.is_revoked(peer))
-            && !self.has_left(certificate)
+            && !self.state.has_left(certificate)
             && !self.has_conviction(certificate)
     }
 }

@@ -209,7 +209,7 @@ proptest! {
             node.forget_absent(day(1));
             prop_assert_eq!(list(node), before);
         }
-        prop_assert!(founder.has_sponsor(node.own, admin.own));
+        prop_assert!(founder.annex().has_sponsor(node.own, admin.own));
     }
 
     #[test]

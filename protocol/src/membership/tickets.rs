@@ -78,12 +78,12 @@ impl<K: SigningKey> Registry<K> {
             // The clock was ahead when the mesh was created. No newcomer would accept this node.
             self.sign_own(now_s, now_s);
         }
-        self.state.issued.retain(|_, issued| issued.expires_s > now_s);
-        if self.state.issued.len() >= limits::TICKETS_KEPT {
+        self.book.state.issued.retain(|_, issued| issued.expires_s > now_s);
+        if self.book.state.issued.len() >= limits::TICKETS_KEPT {
             // They are kept only for members that lost their certificate on the way.
-            self.state.issued.retain(|_, issued| issued.uses_left > 0);
+            self.book.state.issued.retain(|_, issued| issued.uses_left > 0);
         }
-        if self.state.issued.len() >= limits::TICKETS_KEPT {
+        if self.book.state.issued.len() >= limits::TICKETS_KEPT {
             return Err(Denied::Tickets);
         }
         let expires_s = now_s.saturating_add(life.s());
@@ -92,15 +92,15 @@ impl<K: SigningKey> Registry<K> {
         let own = own.filter(|_| Ticket::is_for_jobs(roles, uses));
         let redeemed = own.map(|it| (it.peer(), it.clone())).into_iter().collect();
         let issued = IssuedTicket { secret, roles, uses_left: uses, expires_s, redeemed };
-        self.state.issued.insert(secret.id(), issued);
+        self.book.state.issued.insert(secret.id(), issued);
         let addresses = addresses.into_iter().take(limits::ADDRESSES).collect();
-        let (mesh, issuer) = (self.state.mesh, self.own());
+        let (mesh, issuer) = (self.book.state.mesh, self.own());
         Ok(Ticket { mesh, issuer, addresses, secret, roles, uses, expires_s })
     }
 
     /// Returns the tickets of this node that can still admit machines.
     pub fn tickets(&self, now_s: u64) -> Vec<TicketInfo> {
-        let issued = self.state.issued.iter();
+        let issued = self.book.state.issued.iter();
         let open = issued.filter(|(_, issued)| issued.is_open(now_s));
         let tickets = open.map(|(ticket, issued)| TicketInfo {
             ticket: *ticket,
@@ -119,9 +119,9 @@ impl<K: SigningKey> Registry<K> {
 
     /// Invalidates a ticket. The members that it admitted stay.
     pub fn withdraw(&mut self, ticket: TicketId) -> Result<(), Denied> {
-        let issued = self.state.issued.get_mut(&ticket).ok_or(Denied::UnknownTicket)?;
+        let issued = self.book.state.issued.get_mut(&ticket).ok_or(Denied::UnknownTicket)?;
         issued.uses_left = 0;
-        self.changes.state = true;
+        self.book.changes.state = true;
         Ok(())
     }
 
@@ -133,14 +133,14 @@ impl<K: SigningKey> Registry<K> {
         (name, lifetime): (&str, Option<Span>),
         now_s: u64,
     ) -> Result<Certificate, Refusal> {
-        let issued = self.state.issued.get(&ticket).ok_or(Refusal::UnknownTicket)?;
+        let issued = self.book.state.issued.get(&ticket).ok_or(Refusal::UnknownTicket)?;
         let is_volunteer = issued.roles == Roles::VOLUNTEER;
         if is_volunteer && self.is_convicted(peer) {
             return Err(Refusal::Revoked);
         }
-        let left = self.state.farewells.get(&peer);
+        let left = self.book.state.farewells.get(&peer);
         if let Some(certificate) = issued.redeemed.get(&peer)
-            && !self.has_left(certificate)
+            && !self.book.state.has_left(certificate)
             && certificate.is_current(now_s)
         {
             return Ok(certificate.clone());
@@ -164,13 +164,17 @@ impl<K: SigningKey> Registry<K> {
         grant.issued_s = grant.issued_s.max(left.map_or(0, |farewell| farewell.at_s + 1));
         // Must also be later than an earlier admission, which it replaces, unless a wrong clock dated that.
         let horizon_s = now_s.saturating_add(limits::CLOCK_SKEW.s());
-        let sponsored =
-            self.annex.sponsors.range((peer, 0)..(peer, horizon_s)).map(|((_, at_s), _)| *at_s);
+        let sponsored = self
+            .book
+            .annex
+            .sponsors
+            .range((peer, 0)..(peer, horizon_s))
+            .map(|((_, at_s), _)| *at_s);
         let known = self.contact(peer).map(|member| member.certificate.member.grant.issued_s);
         let earlier_s = sponsored.chain(known).filter(|at_s| *at_s < horizon_s).max();
         grant.issued_s = grant.issued_s.max(earlier_s.map_or(0, |at_s| at_s + 1));
         let certificate = self.certify(grant, now_s).map_err(|_| Refusal::NotGranted)?;
-        if let Some(issued) = self.state.issued.get_mut(&ticket) {
+        if let Some(issued) = self.book.state.issued.get_mut(&ticket) {
             match is_unlimited {
                 true => issued.forget_oldest_job(),
                 false => issued.uses_left = uses_left,
@@ -182,7 +186,7 @@ impl<K: SigningKey> Registry<K> {
 
     /// Returns the ticket that this node is about to redeem, or else the one by which it joined.
     pub fn ticket(&self) -> Option<&Ticket> {
-        self.repair.as_ref().map(|(ticket, _)| ticket).or(self.state.ticket.as_ref())
+        self.repair.as_ref().map(|(ticket, _)| ticket).or(self.book.state.ticket.as_ref())
     }
 
     /// Returns the issuer of the ticket that this node is about to redeem.
@@ -202,7 +206,7 @@ impl<K: SigningKey> Registry<K> {
         if ticket.mesh != self.mesh() {
             return Err(Denied::OtherMesh(ticket.mesh));
         }
-        let is_known = self.state.ticket.as_ref() == Some(&ticket)
+        let is_known = self.book.state.ticket.as_ref() == Some(&ticket)
             && self.standing(now_s).is_good()
             && self.revoked_by().is_none();
         if is_known || ticket.issuer == self.own {
@@ -216,12 +220,12 @@ impl<K: SigningKey> Registry<K> {
     /// Gives up the ticket of [`Registry::repair`]. Its addresses stay, because they may be the only right ones.
     pub fn abandon_repair(&mut self) {
         let Some((ticket, _)) = self.repair.take() else { return };
-        let listed = self.state.members.get_mut(&ticket.issuer);
-        if let Some(issuer) = listed.or(self.annex.absent.get_mut(&ticket.issuer)) {
+        let listed = self.book.state.members.get_mut(&ticket.issuer);
+        if let Some(issuer) = listed.or(self.book.annex.absent.get_mut(&ticket.issuer)) {
             issuer.addresses.retain(|known| !ticket.addresses.contains(known));
             issuer.addresses.splice(..0, ticket.addresses);
             issuer.addresses.truncate(limits::ADDRESSES);
-            (self.changes.state, self.changes.annex) = (true, true);
+            (self.book.changes.state, self.book.changes.annex) = (true, true);
         }
     }
 
@@ -246,8 +250,8 @@ impl<K: SigningKey> Registry<K> {
             return;
         }
         if let Some((ticket, _)) = self.repair.take() {
-            self.state.ticket = Some(ticket);
-            self.changes.state = true;
+            self.book.state.ticket = Some(ticket);
+            self.book.changes.state = true;
         }
         // A ticket that was redeemed long ago returns the certificate of that time.
         let is_stale = self.certificate().is_some_and(|own| own.replaces(&granted, now_s));
@@ -258,8 +262,8 @@ impl<K: SigningKey> Registry<K> {
 
     /// Stores the certificate that this node received for its ticket.
     pub fn join_granted(&mut self, certificate: Certificate) {
-        self.state.own = Some(certificate);
+        self.book.state.own = Some(certificate);
         self.refusers.clear();
-        self.changes.state = true;
+        self.book.changes.state = true;
     }
 }

@@ -7,6 +7,7 @@ pub mod name;
 pub mod outcome;
 pub mod path;
 pub mod peer;
+pub(crate) mod readers;
 mod reduction;
 pub mod relocation;
 pub mod thunk;

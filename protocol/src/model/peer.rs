@@ -27,6 +27,11 @@ impl PartialOrd for PeerId {
 }
 
 impl PeerId {
+    /// Returns the peer that is displayed as this text, if any.
+    pub fn from_hex(text: &str) -> Option<Self> {
+        data_encoding::HEXLOWER.decode(text.as_bytes()).ok()?.try_into().ok().map(Self)
+    }
+
     /// Returns the first 16 digits, for display.
     pub fn short(self) -> String {
         self.to_string().chars().take(16).collect()
@@ -56,6 +61,15 @@ pub struct StreamId(pub u64);
 mod tests {
     use super::*;
     use crate::random::Random;
+
+    #[test]
+    fn only_the_text_of_a_peer_is_one() {
+        let (peer, text) = (PeerId([0xab; 32]), "ab".repeat(32));
+        assert_eq!((peer.to_string(), PeerId::from_hex(&text)), (text.clone(), Some(peer)));
+        for wrong in ["local", "", &text[2..], &"é".repeat(32), &"+a".repeat(32)] {
+            assert_eq!(PeerId::from_hex(wrong), None, "{wrong}");
+        }
+    }
 
     /// Stored and signed maps of peers are in this order.
     #[test]

@@ -1,6 +1,6 @@
 //! Reductions: facts "these objects are the outputs of that thunk".
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -97,6 +97,18 @@ impl Reduction {
     /// Returns the ids of the volunteers, if the result is unconfirmed.
     pub fn unconfirmed_by(&self) -> Option<std::str::SplitTerminator<'_, char>> {
         Some(self.executor.strip_prefix(Self::UNCONFIRMED)?.split_terminator(','))
+    }
+
+    /// Returns the member that has run the thunk, if the result names one.
+    pub fn worker(&self) -> Option<PeerId> {
+        PeerId::from_hex(&self.executor)
+    }
+
+    /// Returns its [values](Self::values) that are files, and those that are trees.
+    pub fn files_and_trees(&self) -> (BTreeSet<ValueName>, BTreeSet<ValueName>) {
+        let trees = self.outputs.values().filter(|it| matches!(it, OutputObject::Tree(_)));
+        let trees = BTreeSet::from_iter(trees.map(OutputObject::object));
+        (self.values().filter(|name| !trees.contains(name)).collect(), trees)
     }
 
     /// Returns every value that must be available for the reduction to be useful.

@@ -6,16 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use serde::{Deserialize, Serialize};
-
 use crate::limits;
 use crate::random::Random;
 use crate::wire::admission::{Certificate, Conviction, Farewell, Revocation, Signature};
-
-/// Short name of one state of an entry. It is cut from keys and signatures, which cost a member
-/// 2⁶⁴ attempts to choose, so that nobody can hide the entry of another behind its own.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub struct Fingerprint(pub u64);
+pub use crate::wire::card::{Fingerprint, Held};
 
 impl Fingerprint {
     /// Returns the fingerprint of a member with a card of this signature.
@@ -75,15 +69,6 @@ fn sums(prints: &[Fingerprint], buckets: usize) -> Vec<u64> {
         }
     }
     sums
-}
-
-/// The entries that a node has, in the buckets that differ from those of another node.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Held {
-    /// True for each bucket that differs.
-    pub differs: Vec<bool>,
-    /// Fingerprints in those buckets.
-    pub prints: BTreeSet<Fingerprint>,
 }
 
 impl Held {

@@ -7,11 +7,11 @@
 //!
 //! A reduction is published seconds after its run. Until then, only its worker and its requester know it. The peers that
 //! have last searched for reductions are probably such requesters, and are therefore queried too. So are the members that
-//! may keep [copies](super::copies).
+//! may keep [copies](super::copies). A member that only has a provider record refers the search to the provider.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{Closest, Target, Unplaced, is_name_of_results, unplaced};
+use super::{Closest, Position, Target, Unplaced, is_name_of_results, nearest, unplaced};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::time::Time;
@@ -21,17 +21,29 @@ use crate::wire::records::RecordKey;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct QuestionId(pub u64);
 
+/// The members that a search asks.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Scope {
+    /// Those that should know, until one does.
+    First,
+    /// Those and these. It waits for all answers, because the first one may not do.
+    Further(Vec<PeerId>),
+    /// Those that should know among these, the readers of a project. No other member may learn the name of a thunk,
+    /// because that leads to its inputs. It waits for all answers.
+    Among(BTreeSet<PeerId>),
+}
+
 /// Input of the state machine. `T` is the type of the results.
 #[derive(Debug)]
 pub enum Input<T> {
     /// Search for this key.
-    Look(RecordKey),
-    /// Search for this key at these peers too, and wait for all answers, because the first one may not do.
-    LookFurther(RecordKey, Vec<PeerId>),
+    Look(RecordKey, Scope),
     /// From now on, query these members for all reductions, and the whole window of each name.
     Keepers(Vec<PeerId>),
     /// The answer to [`Effect::FindClosest`], without peers if none could be found.
     Closest(Closest),
+    /// The first part of the answer to [`Effect::Ask`]: members that provide reductions.
+    Referred(QuestionId, Vec<(RecordKey, PeerId)>),
     /// The answer to [`Effect::Ask`], empty if the peer knows nothing or cannot be queried.
     Answered(QuestionId, Vec<(RecordKey, T)>),
     /// This peer has queried this node for reductions.
@@ -56,23 +68,28 @@ struct Search<T> {
     open: Option<usize>,
     /// The first query of this search. Answers to earlier ones belong to a previous search.
     first: QuestionId,
-    /// Number of records that end it.
-    enough: usize,
-    /// Further peers to query.
-    further: Vec<PeerId>,
+    scope: Scope,
+    asked: BTreeSet<PeerId>,
     found: Vec<T>,
 }
 
-/// Number of records that end a search for all answers.
+/// Number of answers that end a search for all answers.
 const ALL: usize = limits::PROVIDERS * limits::PROVIDERS;
 
-/// Returns the number of records that end a search.
-fn enough(key: RecordKey) -> usize {
-    match key {
-        // Each keeper answers with the records of the same publishers.
-        RecordKey::Reduction(name) if is_name_of_results(name) => ALL,
-        RecordKey::Reduction(_) => 1,
-        RecordKey::Provider(_) => limits::PROVIDERS,
+impl<T> Search<T> {
+    /// Returns the number of answers that end it.
+    fn enough(&self, key: RecordKey) -> usize {
+        match key {
+            _ if self.scope != Scope::First => ALL,
+            // Each keeper answers with the results of the same builders.
+            RecordKey::Reduction(name) if is_name_of_results(name) => ALL,
+            RecordKey::Reduction(_) => 1,
+            RecordKey::Provider(_) => limits::PROVIDERS,
+        }
+    }
+
+    fn may_ask(&self, peer: &PeerId) -> bool {
+        !matches!(&self.scope, Scope::Among(readers) if !readers.contains(peer))
     }
 }
 
@@ -129,13 +146,8 @@ impl<T> Lookups<T> {
     /// Applies one input and appends its effects.
     pub fn handle(&mut self, now: Time, input: Input<T>, effects: &mut Vec<Effect<T>>) {
         match input {
-            Input::Look(key) => self.on_look(now, key, effects),
-            Input::LookFurther(key, peers) => {
-                self.on_look(now, key, effects);
-                if let Some(search) = self.searches.get_mut(&key) {
-                    (search.enough, search.further) = (ALL, peers);
-                }
-            }
+            Input::Look(key, scope) => self.on_look(now, key, scope, effects),
+            Input::Referred(question, providers) => self.on_referred(question, providers, effects),
             Input::Keepers(peers) => self.keepers = Some(peers),
             Input::Closest(closest) => self.on_closest(now, &closest, effects),
             Input::Answered(question, found) => self.on_answered(question, found, effects),
@@ -166,8 +178,11 @@ impl<T> Lookups<T> {
         }
     }
 
-    fn on_look(&mut self, now: Time, key: RecordKey, effects: &mut Vec<Effect<T>>) {
-        if self.searches.contains_key(&key) {
+    fn on_look(&mut self, now: Time, key: RecordKey, scope: Scope, effects: &mut Vec<Effect<T>>) {
+        if let Some(search) = self.searches.get_mut(&key) {
+            if scope != Scope::First && !matches!(search.scope, Scope::Among(_)) {
+                search.scope = scope;
+            }
             return;
         }
         if self.searches.len() >= limits::LOOKUPS {
@@ -175,8 +190,8 @@ impl<T> Lookups<T> {
         }
         let deadline = now + limits::LOOKUP_TIMEOUT;
         let first = QuestionId(u64::MAX);
-        let (enough, further, found) = (enough(key), Vec::new(), Vec::new());
-        self.searches.insert(key, Search { deadline, open: None, first, enough, further, found });
+        let (asked, found) = Default::default();
+        self.searches.insert(key, Search { deadline, open: None, first, scope, asked, found });
         self.deadlines.insert((deadline, key));
         self.unplaced.insert(unplaced(key));
         if self.asked.is_none() {
@@ -213,12 +228,24 @@ impl<T> Lookups<T> {
         let always = self.requesters.iter().chain(self.keepers.iter().flatten());
         let always = Vec::from_iter(always.copied().filter(is_reachable));
         for (key, peers) in placed {
+            let Some(search) = self.searches.get_mut(&key) else { continue };
             let mut peers = BTreeSet::from_iter(peers);
+            match &search.scope {
+                Scope::First => {}
+                Scope::Further(further) => {
+                    peers.extend(further.iter().copied().filter(is_reachable))
+                }
+                Scope::Among(readers) => {
+                    let all =
+                        Vec::from_iter(readers.iter().map(|it| (Position::of_peer(*it), *it)));
+                    peers.extend(nearest(&unplaced(key).0, &all, limits::COPY_WINDOW));
+                }
+            }
             if matches!(key, RecordKey::Reduction(_)) {
                 peers.extend(&always);
             }
-            let Some(search) = self.searches.get_mut(&key) else { continue };
-            peers.extend(search.further.iter().copied().filter(is_reachable));
+            peers.retain(|it| search.may_ask(it));
+            search.asked.clone_from(&peers);
             (search.open, search.first) = (Some(peers.len()), QuestionId(self.next_question));
             if peers.is_empty() {
                 self.end(key, effects);
@@ -252,6 +279,28 @@ impl<T> Lookups<T> {
         }
     }
 
+    fn on_referred(
+        &mut self,
+        question: QuestionId,
+        providers: Vec<(RecordKey, PeerId)>,
+        effects: &mut Vec<Effect<T>>,
+    ) {
+        let Some(keys) = self.questions.get(&question) else { return };
+        let mut questions = BTreeMap::<PeerId, BTreeSet<RecordKey>>::new();
+        for (key, peer) in providers.into_iter().filter(|(key, _)| keys.contains(key)) {
+            if let Some(search) = self.searches.get_mut(&key)
+                && search.first <= question
+                && search.asked.len() < limits::LOOKUP_PEERS
+                && search.may_ask(&peer)
+                && search.asked.insert(peer)
+            {
+                search.open = search.open.map(|open| open + 1);
+                questions.entry(peer).or_default().insert(key);
+            }
+        }
+        questions.into_iter().for_each(|(peer, keys)| self.ask(peer, keys, effects));
+    }
+
     fn on_answered(
         &mut self,
         question: QuestionId,
@@ -264,7 +313,7 @@ impl<T> Lookups<T> {
             if let Some(search) = self.searches.get_mut(&key)
                 && asked
                 && search.first <= question
-                && search.found.len() < limits::PROVIDERS.max(search.enough)
+                && search.found.len() < limits::PROVIDERS.max(search.enough(key))
             {
                 search.found.push(what);
             }
@@ -273,7 +322,7 @@ impl<T> Lookups<T> {
             let search = self.searches.get_mut(&key).filter(|search| search.first <= question);
             let Some(search) = search else { continue };
             search.open = search.open.map(|open| open.saturating_sub(1));
-            if search.found.len() >= search.enough || search.open == Some(0) {
+            if search.found.len() >= search.enough(key) || search.open == Some(0) {
                 self.end(key, effects);
             }
         }

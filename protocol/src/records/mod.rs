@@ -20,6 +20,7 @@
 
 pub mod copies;
 pub mod lookup;
+pub mod providers;
 pub mod publish;
 #[cfg(test)]
 mod tests;
@@ -34,15 +35,6 @@ use crate::peer::PeerId;
 use crate::relocation::is_second_key;
 use crate::wire::copies::CopyId;
 use crate::wire::records::RecordKey;
-
-/// Returns the content of an object's *marker*. A node that stores and publishes the marker can be
-/// found by those who know the object's name, and the members that store the record cannot fetch it.
-pub fn marker(object: Digest) -> [u8; 32] {
-    blake3::derive_key("mesh 1 marker", &object.sha256)
-}
-
-/// Beginning of the tags of shared results that the members which keep their record also copy.
-pub const KEPT_RESULT: &str = "verdicts-";
 
 /// Returns the name under which members publish their results of a watched command or a suite of tests. No thunk is
 /// as short as it claims to be, so that it never takes part in a lease or an audit.

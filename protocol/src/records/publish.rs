@@ -3,8 +3,8 @@
 //! Goals: one message to a peer has all new records for it; reductions are sent before provider
 //! records; records per second and concurrent messages are bounded; a record that too few peers stored is
 //! retried with growing delays; a stored record is published again before it expires. Non-goals:
-//! making records (the driver signs them when they are sent), and detecting departures: a peer that
-//! does not answer is skipped until the next round.
+//! checking that the node still has a key (the driver does, when it sends), and detecting departures: a
+//! peer that does not answer is skipped until the next round.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -100,7 +100,10 @@ impl World {
 
     fn look(&mut self, keys: impl Iterator<Item = u64>) {
         for number in keys {
-            self.after(Span::ZERO, Happens::Look(lookup::Input::Look(key(number))));
+            self.after(
+                Span::ZERO,
+                Happens::Look(lookup::Input::Look(key(number), lookup::Scope::First)),
+            );
         }
     }
 
@@ -409,7 +412,10 @@ fn a_batch_of_keys_is_one_query_per_peer() {
 fn many_keys_share_queries_and_a_single_key_is_queried_at_once() {
     let mut world = World::new(5, 31, true);
     for number in 0..1_000 {
-        world.after(Span::from_us(number * 100), Happens::Look(lookup::Input::Look(key(number))));
+        world.after(
+            Span::from_us(number * 100),
+            Happens::Look(lookup::Input::Look(key(number), lookup::Scope::First)),
+        );
     }
     world.run_until(at(1));
     assert_eq!(world.found.len(), 1_000);
@@ -443,8 +449,8 @@ fn the_first_reduction_ends_a_search_and_silent_peers_do_not_delay_it() {
         effects
     };
     let mut lookups = Lookups::default();
-    ask(&mut lookups, since, lookup::Input::Look(key(0)));
-    ask(&mut lookups, since, lookup::Input::Look(key(1)));
+    ask(&mut lookups, since, lookup::Input::Look(key(0), lookup::Scope::First));
+    ask(&mut lookups, since, lookup::Input::Look(key(1), lookup::Scope::First));
     let mut effects = Vec::new();
     lookups.handle_timeout(since + limits::LOOKUP_GATHER, &mut effects);
     let [lookup::Effect::FindClosest(target)] = effects[..] else { panic!("{effects:?}") };
@@ -469,7 +475,7 @@ fn the_first_reduction_ends_a_search_and_silent_peers_do_not_delay_it() {
         "the providers that were reported in time"
     );
     // An answer to an old query does not count for a new search.
-    ask(&mut lookups, since, lookup::Input::Look(key(0)));
+    ask(&mut lookups, since, lookup::Input::Look(key(0), lookup::Scope::First));
     let stale = ask(&mut lookups, since, lookup::Input::Answered(QuestionId(0), vec![]));
     let other = ask(&mut lookups, since, lookup::Input::Answered(QuestionId(1), vec![]));
     assert!(stale.is_empty() && other.is_empty() && lookups.len() == 1);
@@ -480,7 +486,11 @@ fn look_ups_beyond_the_limit_end_at_once() {
     let mut lookups: Lookups<PeerId> = Lookups::default();
     let mut effects = Vec::new();
     for number in 0..limits::LOOKUPS as u64 + 2 {
-        lookups.handle(Time::ZERO, lookup::Input::Look(key(number)), &mut effects);
+        lookups.handle(
+            Time::ZERO,
+            lookup::Input::Look(key(number), lookup::Scope::First),
+            &mut effects,
+        );
     }
     assert_eq!((lookups.len(), effects.len()), (limits::LOOKUPS, 2));
 }
@@ -498,4 +508,50 @@ fn the_same_seed_gives_the_same_log() {
     };
     assert_eq!(log(1), log(1));
     assert_ne!(log(1), log(2));
+}
+
+/// Returns the members that a search asks among thirty, if each answer refers to the members 28 and 29.
+fn asked_by(scope: lookup::Scope) -> Vec<PeerId> {
+    let peers = Vec::from_iter((0..30).map(|number| PeerId([number; 32])));
+    let (mut lookups, mut effects) = (lookup::Lookups::<()>::default(), Vec::new());
+    let key = RecordKey::Reduction(ThunkName::of(b"thunk"));
+    let (now, mut asked) = (Time::ZERO + limits::LOOKUP_GATHER, Vec::new());
+    lookups.handle(Time::ZERO, lookup::Input::Keepers(vec![peers[1]]), &mut effects);
+    lookups.handle(Time::ZERO, lookup::Input::AskedBy(peers[2]), &mut effects);
+    lookups.handle(Time::ZERO, lookup::Input::Look(key, scope), &mut effects);
+    lookups.handle_timeout(now, &mut effects);
+    loop {
+        let inputs = match effects.pop().unwrap() {
+            lookup::Effect::FindClosest(target) => {
+                vec![lookup::Input::Closest(Closest {
+                    target,
+                    peers: peers[..28].to_vec(),
+                    are_all: true,
+                })]
+            }
+            lookup::Effect::Ask(question, peer, _) => {
+                asked.push(peer);
+                let providers = vec![(key, peers[28]), (key, peers[29])];
+                vec![
+                    lookup::Input::Referred(question, providers),
+                    lookup::Input::Answered(question, vec![]),
+                ]
+            }
+            lookup::Effect::Done(..) => break,
+        };
+        inputs.into_iter().for_each(|input| lookups.handle(now, input, &mut effects));
+    }
+    assert!(effects.is_empty(), "it has waited for every answer");
+    asked.sort();
+    asked
+}
+
+#[test]
+fn a_search_asks_each_provider_once_and_nobody_but_the_readers() {
+    let peer = |number| PeerId([number; 32]);
+    let all = asked_by(lookup::Scope::First);
+    assert!(all.ends_with(&[peer(28), peer(29)]) && all.is_sorted_by(|a, b| a < b), "{all:?}");
+    assert!(all.contains(&peer(1)) && all.contains(&peer(2)));
+    let readers = [5, 6, 7, 29].map(peer);
+    assert_eq!(asked_by(lookup::Scope::Among(readers.into())), readers);
 }

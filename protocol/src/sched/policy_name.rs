@@ -4,19 +4,11 @@ use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
 use crate::sched::lease::LeasePolicy;
 use crate::sched::placement::PlacementName;
 use crate::sched::speculation::SpeculationName;
-
-/// Error of parsing the name of a policy.
-#[derive(Clone, PartialEq, Eq, Debug, Error)]
-#[error("{name:?} is unknown; allowed: {allowed}")]
-pub struct UnknownPolicy {
-    name: String,
-    allowed: String,
-}
+pub use crate::typed::choice::{UnknownPolicy, allowed, find};
 
 /// The policies of a requester, by name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -80,17 +72,6 @@ impl SpeculationName {
         (Self::Late.name(), Self::Late),
         (Self::Clone.name(), Self::Clone),
     ];
-}
-
-/// Returns the names in a table, for people.
-pub fn allowed<T>(table: &[(&'static str, T)]) -> String {
-    table.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
-}
-
-/// Returns the meaning of a name in a table.
-pub fn find<T: Copy>(table: &[(&'static str, T)], name: &str) -> Result<T, UnknownPolicy> {
-    let known = table.iter().find(|(known, _)| *known == name).map(|(_, meaning)| *meaning);
-    known.ok_or_else(|| UnknownPolicy { name: name.to_owned(), allowed: allowed(table) })
 }
 
 impl FromStr for PlacementName {

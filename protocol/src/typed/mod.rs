@@ -6,6 +6,7 @@
 //! **Non-goals.** Ranges, and the meaning of a number without a unit, belong to the caller.
 //! Tickets have their reader in [`crate::wire::admission::Ticket::from_pasted`].
 
+pub mod choice;
 pub mod hours;
 pub mod text;
 pub mod units;

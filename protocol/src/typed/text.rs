@@ -42,6 +42,22 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
     })
 }
 
+/// Returns an error with all its causes on one line.
+pub fn error_chain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut next = error.source();
+    while let Some(cause) = next {
+        let cause_text = cause.to_string();
+        if !text.contains(&cause_text) {
+            // Some errors of libp2p have no text of their own.
+            text.push_str(if text.is_empty() { "" } else { ": " });
+            text.push_str(&cause_text);
+        }
+        next = cause.source();
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,13 +11,14 @@
 //!   release   Release -->   <-- Agreed, or the end of the stream
 //! ```
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::admission::{Certificate, Conviction, MeshId, Signature, Verifier};
 use super::roster::{Profile, Roster, are_addresses};
 use crate::codec::{self, CodecError, Format, Message};
 use crate::limits;
-use crate::overlay::differences::Held;
 use crate::peer::PeerId;
 
 /// Format of the signed part of a card.
@@ -139,4 +140,18 @@ impl Message for RosterMessage {
             Self::Total(_) | Self::Pull | Self::Release | Self::Agreed => Ok(()),
         }
     }
+}
+
+/// Short name of one state of an entry. It is cut from keys and signatures, which cost a member
+/// 2⁶⁴ attempts to choose, so that nobody can hide the entry of another behind its own.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct Fingerprint(pub u64);
+
+/// The entries that a node has, in the buckets that differ from those of another node.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Held {
+    /// True for each bucket that differs.
+    pub differs: Vec<bool>,
+    /// Fingerprints in those buckets.
+    pub prints: BTreeSet<Fingerprint>,
 }

@@ -25,7 +25,6 @@ use crate::codec::{self, CodecError, Format, Message};
 use crate::limits;
 use crate::name::{ThunkName, ValueName};
 use crate::peer::PeerId;
-use crate::sched::force::FailureClass;
 use crate::thunk::{DeviceCounts, Isolation, Platform, Reduction};
 use crate::time::{Span, Time};
 
@@ -325,4 +324,19 @@ impl Window {
 fn are_small(objects: &[InlineObject]) -> bool {
     let bytes: usize = objects.iter().map(|object| object.bytes.len()).sum();
     objects.len() <= limits::CLAIM_INLINE_OBJECTS && bytes <= limits::CLAIM_INLINE_BYTES
+}
+
+/// Origin of a failure.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum FailureClass {
+    /// The program failed, and would fail again.
+    Program,
+    /// The machine failed. Another run, or another machine, may succeed.
+    Machine,
+    /// The disk of this machine is full.
+    DiskFull,
+    /// The program needs something that only a sandbox can isolate. The machine is healthy.
+    NeedsSandbox,
+    /// The program has exceeded a limit of this machine, which is healthy. Another one may have room.
+    Limit,
 }

@@ -14,14 +14,14 @@ use super::admission::{
     Certificate, Cohort, Farewell, FromDialer, FromListener, Grant, MeshId, Refusal, Revocation,
     Roles, SignedGrant, TicketId,
 };
+use super::cache::{CacheRequest, CacheResponse};
+use super::cache_tests::{requests, responses};
 use super::card::{Announcement, Card, CardFace, RosterMessage};
 use super::claim::{FromRequester, FromWorker};
-use super::copies::{CopyRequest, CopyResponse};
+use super::copies::Attestation;
 use super::forwarding::{self, Ask, Notice, Referral};
 use super::offer::Offer;
 use super::reach::{Introduction, ReachMessage, Sighting};
-use super::records::tests::{records, requests, responses};
-use super::records::{Record, RecordRequest, RecordResponse};
 use super::roster::{Profile, Roster, RosterMember, RosterNote};
 use super::standing::Testimony;
 use super::submission::{
@@ -66,11 +66,9 @@ const KINDS: &[Kind] = &[
     kind::<UpkeepReply>("upkeep reply"),
     kind::<Certificate>("certificate"),
     kind::<Revocation>("revocation"),
-    kind::<RecordRequest>("record request"),
-    kind::<RecordResponse>("record response"),
-    kind::<Record>("record"),
-    kind::<CopyRequest>("copy request"),
-    kind::<CopyResponse>("copy response"),
+    kind::<Attestation>("attestation"),
+    kind::<CacheRequest>("cache request"),
+    kind::<CacheResponse>("cache response"),
     kind::<Roster>("roster"),
     kind::<RosterMessage>("roster message"),
     kind::<Announcement>("announcement"),
@@ -368,7 +366,11 @@ fn messages() -> impl Strategy<Value = Vec<u8>> {
         announcements().prop_map(encoded),
         requests().prop_map(encoded),
         responses().prop_map(encoded),
-        records(2).prop_map(|records| records[0].encode().unwrap()),
+        Just(
+            super::cache_tests::attestation(&crate::membership::fixtures::founder(), 9)
+                .encode()
+                .unwrap()
+        ),
         keeper_requests().prop_map(encoded),
         keeper_replies().prop_map(encoded),
         submissions().prop_map(encoded),

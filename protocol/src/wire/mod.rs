@@ -6,11 +6,13 @@
 
 pub mod activity;
 pub mod admission;
+pub mod cache;
 pub mod cache_use;
 pub mod card;
 pub mod claim;
 pub mod copies;
 pub mod forwarding;
+pub mod keepers;
 pub mod offer;
 pub mod outboard;
 pub mod reach;
@@ -22,6 +24,8 @@ pub mod summaries;
 pub mod transfer;
 pub mod upkeep;
 
+#[cfg(test)]
+mod cache_tests;
 #[cfg(test)]
 mod fuzz_tests;
 #[cfg(test)]

@@ -9,9 +9,10 @@ use data_encoding::HEXLOWER;
 
 use super::activity::{Claim, Contribution, Report};
 use super::admission::*;
+use super::cache::{CacheRequest, CacheResponse};
 use super::card::*;
 use super::claim::*;
-use super::copies::{self, Attestation, CopyRequest, CopyResponse, Room, RunMark};
+use super::copies::{self, Attestation, Room, RunMark};
 use super::forwarding::{self, Ask, Notice, Referral};
 use super::offer::*;
 use super::outboard;
@@ -220,21 +221,6 @@ fn transfer(samples: &mut Samples) {
     samples.bytes("piece-hash", &outboard::piece(0, b"piece"));
 }
 
-fn records(samples: &mut Samples) {
-    let record = |fact| {
-        let statement = Statement { publisher: peer(1), made_s: 1000, expires_s: 2000, fact };
-        Record { statement, signature: SIGNATURE }
-    };
-    let (provides, reduced) = (Fact::Provides(digest(2)), Fact::Reduced(Box::new(reduction())));
-    samples.add("statement", [record(provides.clone()).statement]);
-    samples.add("record", [record(provides.clone()), record(reduced)]);
-    let keys = [RecordKey::Provider(digest(3)), RecordKey::Reduction(ThunkName(digest(4)))];
-    let some = vec![record(provides)];
-    let requests = [RecordRequest::Publish(some.clone()), RecordRequest::Ask(keys.into())];
-    samples.add("record-request", requests);
-    samples.add("record-response", [RecordResponse::Kept(5), RecordResponse::Found(some)]);
-}
-
 fn jobs(samples: &mut Samples) {
     let destinations = [
         Destination::Name,
@@ -415,20 +401,28 @@ fn result_copies(samples: &mut Samples) {
         withdrawn: vec![(RunMark::of(&reduction()).unwrap(), 4)],
     };
     let requests = [
-        CopyRequest::Greet(greeting(Room::None)),
-        CopyRequest::Greet(greeting(Room::Share)),
-        CopyRequest::Check(vec![attestation.id()]),
-        CopyRequest::Offer(vec![attestation.clone()], true),
-        CopyRequest::Ask([RecordKey::Provider(digest(5))].into()),
+        CacheRequest::Greet(greeting(Room::None)),
+        CacheRequest::Greet(greeting(Room::Share)),
+        CacheRequest::Check(vec![attestation.id()]),
+        CacheRequest::Offer(vec![attestation.clone()], true),
+        CacheRequest::Ask([RecordKey::Provider(digest(5))].into()),
+        CacheRequest::Provide(vec![RecordKey::Reduction(ThunkName(digest(6))).marker()]),
+        CacheRequest::Summarize,
+        CacheRequest::Have(vec![attestation.id().brief()]),
+        CacheRequest::Use,
     ];
-    samples.add("copy-request", requests);
+    samples.add("cache-request", requests);
     let responses = [
-        CopyResponse::Greeting(greeting(Room::All)),
-        CopyResponse::Kept(vec![true, false]),
-        CopyResponse::Later,
-        CopyResponse::Found(vec![], vec![attestation]),
+        CacheResponse::Greeting(greeting(Room::All)),
+        CacheResponse::Kept(vec![true, false]),
+        CacheResponse::Later,
+        CacheResponse::Found {
+            results: vec![attestation],
+            providers: vec![(RecordKey::Provider(digest(7)), peer(8))],
+        },
+        CacheResponse::Provided(9),
     ];
-    samples.add("copy-response", responses);
+    samples.add("cache-response", responses);
 }
 
 fn keepers(samples: &mut Samples) {
@@ -482,7 +476,6 @@ fn messages_have_the_bytes_of_the_release() {
         rosters,
         leasing,
         transfer,
-        records,
         jobs,
         objects,
         cards,

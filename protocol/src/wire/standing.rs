@@ -10,7 +10,7 @@ use super::admission::Cohort;
 use crate::codec::{CodecError, Format, Message};
 use crate::limits;
 use crate::peer::PeerId;
-use crate::sched::estimate::Kind;
+use crate::thunk::Kind;
 
 /// The facts with which another member can use volunteers without a probation of its own.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

@@ -15,11 +15,11 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::keepers::{Lineup, Status, Steadiness};
 use crate::codec::{self, CodecError, Format, Message};
 use crate::limits;
 use crate::name::{OutputRef, ThunkName, ValueName};
 use crate::peer::PeerId;
-use crate::sched::failover::{Lineup, Status, Steadiness};
 use crate::thunk::Isolation;
 use crate::time::Span;
 

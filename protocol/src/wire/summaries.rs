@@ -1,26 +1,12 @@
 //! Summaries: members compare their [copies](super::copies) day by day, and look only into the days that differ.
-//!
-//! These messages travel on the stream for copies.
-//!
-//! ```text
-//!  client                                   server
-//!    | Summarize                    -->       |
-//!    | <--  Summary: a tally for each day     |
-//!    | Have: brief ids              -->       |
-//!    | <--  Had: which of them                |
-//! ```
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::cache_use::CacheUse;
 use super::copies::CopyId;
-use crate::codec::{self, CodecError, Format, Message};
+use crate::codec::{Format, Message};
 use crate::limits;
-
-/// Description of a message that breaks a rule.
-const BROKEN: &str = "the message breaks the rules of summaries";
 
 /// Number of a day since 1970.
 pub type Day = u32;
@@ -125,66 +111,9 @@ impl Message for Summary {
     const FORMAT: Format = Format { magic: *b"\x89MSUMRY\x01", bytes_max: 1 << 20 };
 }
 
-/// Message from a client.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum SummaryRequest {
-    /// Return your summary.
-    Summarize,
-    /// Say which of these copies you have.
-    Have(Vec<BriefId>),
-    /// Return your use of the cache.
-    Use,
-}
-
-/// Message from a server.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum SummaryResponse {
-    /// Its summary.
-    Summary(Summary),
-    /// The positions in the request of the copies that it has, with one bit for each, the lowest first.
-    Had(Vec<u8>),
-    /// Its use of the cache.
-    Use(CacheUse),
-}
-
-impl SummaryResponse {
-    /// Returns the answer to [`SummaryRequest::Have`].
-    pub fn had(answers: &[bool]) -> Self {
-        let byte = |bits: &[bool]| bits.iter().rev().fold(0, |byte, it| byte << 1 | u8::from(*it));
-        Self::Had(answers.chunks(8).map(byte).collect())
-    }
-
-    /// Returns the answers for this number of copies; `None` if the message has others.
-    pub fn answers(&self, count: usize) -> Option<Vec<bool>> {
-        let Self::Had(bytes) = self else { return None };
-        (bytes.len() == count.div_ceil(8))
-            .then(|| (0..count).map(|at| bytes[at / 8] >> (at % 8) & 1 == 1).collect())
-    }
-}
-
-impl Message for SummaryRequest {
-    const FORMAT: Format =
-        Format { magic: *b"\x89MCPASK\x02", bytes_max: limits::COPIES_MESSAGE_BYTES };
-
-    fn check(&self) -> Result<(), CodecError> {
-        let is_kept = match self {
-            Self::Summarize | Self::Use => true,
-            Self::Have(ids) => (1..=limits::BRIEF_IDS).contains(&ids.len()),
-        };
-        codec::require(is_kept, BROKEN)
-    }
-}
-
-impl Message for SummaryResponse {
-    const FORMAT: Format = Format { magic: *b"\x89MCPTEL\x02", bytes_max: 64 * 1024 };
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::copies::CopyRequest;
 
     #[test]
     fn a_summary_depends_on_the_copies_and_not_on_their_history() {
@@ -199,18 +128,5 @@ mod tests {
         assert_eq!((&one, one.steps()), (&other, 2));
         let later_s = limits::COPY_LIFE.s() + 2 * 24 * 60 * 60;
         assert_eq!(Vec::from_iter(one.at(later_s).days().map(|it| it.0)), [3]);
-    }
-
-    #[test]
-    fn answers_travel_as_bits() {
-        let answers = Vec::from_iter((0..21).map(|at| at % 3 == 0));
-        let response = SummaryResponse::had(&answers);
-        assert_eq!((response.answers(21), response.answers(25)), (Some(answers), None));
-    }
-
-    #[test]
-    fn an_earlier_release_takes_a_request_for_another_version_and_not_for_a_lie() {
-        let bytes = SummaryRequest::Summarize.encode().unwrap();
-        std::assert_matches!(CopyRequest::decode(&bytes), Err(CodecError::Version(2)));
     }
 }

@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+pub use super::admission::RenewalRequest;
 use super::admission::{Certificate, Refusal};
 use crate::codec::{CodecError, Format, Message};
 use crate::limits;
@@ -16,23 +17,6 @@ pub struct Greeting {
     pub instance: u64,
     /// Time of its clock, in seconds since 1970.
     pub now_s: u64,
-}
-
-/// Request of a member for a certificate with a later expiry.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RenewalRequest {
-    /// Its current certificate.
-    pub certificate: Certificate,
-    /// Certificate that it received for its ticket, which names the admin that admitted it.
-    pub origin: Certificate,
-    /// Time of its clock, in seconds since 1970.
-    pub now_s: u64,
-}
-
-impl RenewalRequest {
-    pub(super) fn check(&self) -> Result<(), CodecError> {
-        self.certificate.check().and_then(|()| self.origin.check())
-    }
 }
 
 /// Reason why an admin does not renew a certificate, as the member reads it.

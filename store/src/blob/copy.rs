@@ -14,7 +14,7 @@ use mesh_protocol::name::Digest;
 
 use super::FileForm;
 use crate::Store;
-use crate::store::error::StoreError;
+use crate::error::StoreError;
 
 /// Size of the smallest object that is mapped.
 const MAPPED_BYTES_MIN: u64 = 128 * 1024;
@@ -117,7 +117,7 @@ mod tests {
             let refused = ObjectCopy::of(&store, name, length - 1);
             assert!(matches!(refused, Err(StoreError::TooLarge { .. })), "seed {seed}");
 
-            let path = store.root().join(Store::relative_blob_path(name));
+            let path = store.root().join(crate::relative_blob_path(name));
             let before = path.metadata().unwrap();
             std::fs::set_permissions(&path, PermissionsExt::from_mode(0o644)).unwrap();
             let file = File::options().write(true).open(&path).unwrap();

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::checksums::Hashers;
 use crate::Store;
-use crate::store::error::{Context, StoreError};
+use crate::error::{Context, StoreError};
 use crate::sys::{Temporary, files};
 
 /// An object that is being received. Dropping it removes all its bytes.
@@ -54,12 +54,6 @@ impl Store {
         let arrived = Arrived { hasher: Hashers::default(), hashed: 0, ahead: BTreeMap::new() };
         Ok(Incoming { store: self.clone(), digest, temporary, arrived: Mutex::new(arrived) })
     }
-
-    /// Returns true if the tree and everything reachable from it are in the store, and marks it all
-    /// as used.
-    pub fn contains_tree(&self, name: mesh_protocol::name::ValueName) -> bool {
-        self.is_complete_tree(name, 0)
-    }
 }
 
 impl Incoming {
@@ -99,7 +93,7 @@ impl Incoming {
         let Self { store, digest, temporary, .. } = self;
         if !store.contains(digest) {
             store.inner().blobs.adopt(temporary, digest)?;
-            store.check_growth();
+            store.space().check_growth();
         }
         Ok(ReceiveResult::Stored)
     }

@@ -34,16 +34,6 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, Hasher};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 
-use crate::fault::{self, FaultPoint};
-use crate::gc::quota::Growth;
-use crate::store::error::{Context, StoreError};
-use crate::store::layout::{self, Layout};
-use crate::store::notice::{Notice, Notices};
-use crate::store::options::ExportOptions;
-use crate::sys::files;
-use crate::sys::open_files;
-use crate::sys::{self, Temporary};
-
 use self::checksums::{Checksums, Hashers};
 pub use self::copy::ObjectCopy;
 pub use self::incoming::{Incoming, ReceiveResult};
@@ -52,6 +42,15 @@ use self::single_flight::SingleFlight;
 use self::stat_cache::StatCache;
 use self::table::Table;
 use self::verified::{Stamp, Verified};
+use crate::error::{Context, StoreError};
+use crate::fault::{self, FaultPoint};
+use crate::growth::Growth;
+use crate::layout::{self, Layout};
+use crate::notice::{Notice, Notices};
+use crate::options::ExportOptions;
+use crate::sys::files;
+use crate::sys::open_files;
+use crate::sys::{self, Temporary};
 
 /// Size of a huge page. On ext4, a copy of GCC that was written in such pieces starts a millisecond faster.
 const COPY_PIECE_BYTES: usize = 2 << 20;

@@ -20,7 +20,7 @@ use mesh_protocol::name::{Digest, Hasher, ValueName};
 
 use super::table::{Key, Table};
 use crate::Store;
-use crate::store::error::{Context, StoreError};
+use crate::error::{Context, StoreError};
 use crate::sys::{self, times};
 
 /// A file of the user, with the name of its content.

@@ -26,12 +26,12 @@ use parking_lot::{Condvar, Mutex};
 use crate::blob::Blobs;
 use crate::durability::mark::DurableMark;
 use crate::durability::sync;
+use crate::error::{Context, StoreError};
 use crate::fault::{self, FaultPoint};
+use crate::layout::Layout;
 use crate::memo::Memo;
 use crate::memo::log::record::Kind;
-use crate::store::error::{Context, StoreError};
-use crate::store::layout::Layout;
-use crate::store::notice::{Notice, Notices};
+use crate::notice::{Notice, Notices};
 
 /// Minimum interval between commits: the finished work that a power failure can cost on a fast
 /// disk.

@@ -18,9 +18,9 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use crate::error::{Context, StoreError};
 use crate::fault::{self, FaultPoint};
-use crate::store::error::{Context, StoreError};
-use crate::store::layout::Layout;
+use crate::layout::Layout;
 use crate::sys;
 use crate::sys::lock::FileLock;
 

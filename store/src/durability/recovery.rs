@@ -12,9 +12,9 @@ use std::time::SystemTime;
 
 use crate::blob::{Blobs, CheckResult, FileForm};
 use crate::durability::mark::DurableMark;
-use crate::store::error::{Context, StoreError};
-use crate::store::layout::{self, Layout};
-use crate::store::notice::{Notice, Notices};
+use crate::error::{Context, StoreError};
+use crate::layout::{self, Layout};
+use crate::notice::{Notice, Notices};
 use crate::sys;
 
 /// Checks the store, if the machine was restarted since the last durable write.

@@ -1,7 +1,7 @@
 //! Fault injection: points where tests make the disk fail (see `fault_tests`). Released programs do
 //! not contain it.
 //!
-//! `mesh-node` includes the same file, for what it writes itself.
+//! `mesh-node-net` includes the same file, for what it writes itself.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -88,6 +88,7 @@ pub(crate) fn write_by(
 }
 
 #[cfg(test)]
+#[allow(unused_imports, reason = "each crate uses some of these")]
 pub(crate) use planned::{FaultKind, Met, at, begin, home, meet, write_by};
 
 #[cfg(test)]

@@ -137,7 +137,7 @@ fn check(home: &Path, confirmed: &[(String, usize)], gives_up: bool, context: &s
             assert_eq!(*known, reduction(number), "{context}: {number}");
         }
     }
-    assert_eq!(store.verify(&mut |_| {}).unwrap().corrupt, [], "{context}");
+    assert_eq!(store.health().verify(&mut |_| {}).unwrap().corrupt, [], "{context}");
     // The store can still be used.
     store.put_bytes(b"").unwrap();
     store.put_bytes(&content(0)).unwrap();
@@ -212,87 +212,4 @@ fn faults_of_the_log() {
 #[test]
 fn faults_of_commits_indexes_and_locks() {
     meet_all(&[FaultPoint::Commit, FaultPoint::Mark, FaultPoint::Index, FaultPoint::Lock]);
-}
-
-/// Faults of the record store. A power failure may lose its records, but a fault or the end of the
-/// process loses none that was confirmed.
-mod records {
-    use super::*;
-    use crate::record_store::{PutResult, RecordLimits, RecordStore};
-
-    const LIMITS: RecordLimits = RecordLimits {
-        records: 100,
-        bytes: 10_000_000,
-        publisher_records: 100,
-        publisher_bytes: 10_000_000,
-        key_publishers: 2,
-        record_bytes: 300_000,
-    };
-
-    /// Number of records put: enough for two compactions.
-    const ROUNDS: usize = 14;
-
-    /// One in seven is another record; the others replace each other.
-    fn key(round: usize) -> [u8; 32] {
-        [if round.is_multiple_of(7) { round as u8 + 1 } else { 0 }; 32]
-    }
-
-    fn body(round: usize) -> Vec<u8> {
-        vec![round as u8; 200_000 + round]
-    }
-
-    fn open(home: &Path) -> Result<RecordStore, StoreError> {
-        RecordStore::open(&home.join("records"), LIMITS, 0)
-    }
-
-    #[test]
-    fn child() {
-        fault::begin(|home| {
-            let Ok(mut records) = open(home) else { return };
-            for round in 0..ROUNDS {
-                match records.put(0, key(round), [1; 32], 100, &body(round)) {
-                    Ok(kept) => {
-                        assert_eq!(kept, PutResult::Stored);
-                        println!("\nconfirmed {round}");
-                    }
-                    Err(error) => assert!(!error.to_string().is_empty()),
-                }
-            }
-        });
-    }
-
-    fn check(home: &Path, met: &fault::Met) {
-        let mut records = open(home).unwrap();
-        let confirmed: Vec<usize> = met.confirmed.iter().map(|it| it.parse().unwrap()).collect();
-        for round in 0..ROUNDS {
-            let found = records.get(0, key(round)).unwrap();
-            let last = confirmed.iter().rev().find(|known| key(**known) == key(round));
-            let found = found.first().map(|(_, body)| body);
-            // Unconfirmed records may exist as well, but only whole.
-            let after = (last.copied().unwrap_or(0)..ROUNDS).filter(|it| key(*it) == key(round));
-            let is_known = found.is_some_and(|found| after.clone().any(|it| *found == body(it)));
-            assert!(is_known || found.is_none() && last.is_none(), "{}: {round}", met.context);
-        }
-        let left = fs::read_dir(home).unwrap().count();
-        assert_eq!(left, 1, "{}: nothing half-made is left", met.context);
-        assert_eq!(records.put(0, [99; 32], [1; 32], 100, b"new").unwrap(), PutResult::Stored);
-    }
-
-    #[test]
-    fn faults_of_records() {
-        for point in [FaultPoint::Create, FaultPoint::Write, FaultPoint::Append, FaultPoint::Rename]
-        {
-            let mut injected = 0;
-            for kind in FaultKind::ALL {
-                for passes in [0, 1, 8] {
-                    let home = home();
-                    let child = "fault_tests::records::child";
-                    let met = fault::meet(child, home.path(), point, kind, passes);
-                    check(home.path(), &met);
-                    injected += usize::from(met.has_struck);
-                }
-            }
-            assert!(injected > 0, "{point:?}");
-        }
-    }
 }

@@ -8,18 +8,15 @@ use std::time::{Duration, SystemTime};
 
 use mesh_protocol::name::Digest;
 
-use crate::Store;
+use super::Space;
 use crate::durability::recovery::for_each_object;
+use crate::error::{Context, StoreError};
 use crate::gc::free_space::FreeSpace;
 use crate::gc::session::{self, Live, StoreSession};
 use crate::gc::{overhead, tree_size};
-use crate::store::error::{Context, StoreError};
-use crate::store::layout::{self, Layout};
+use crate::layout::{self, Layout};
 use crate::sys;
 use crate::sys::lock::FileLock;
-
-/// Default quota: 20 GiB, enough for a few large projects with their toolchains.
-pub const QUOTA_BYTES_DEFAULT: u64 = 20 * 1024 * 1024 * 1024;
 
 /// Options of a collection.
 #[derive(Clone, Debug)]
@@ -69,26 +66,26 @@ const BATCH: usize = 100_000;
 /// Maximum time between the first file of a process and its session.
 const SESSION_BEGIN_MAX: Duration = Duration::from_secs(10);
 
-impl Store {
+impl Space<'_> {
     /// Reduces the store to the quota in `options`, as far as pins and running builds allow. Only
     /// one process collects at a time; this call waits up to a minute for another one.
-    pub fn gc(&self, options: &GcOptions) -> Result<GcReport, StoreError> {
+    pub fn gc(self, options: &GcOptions) -> Result<GcReport, StoreError> {
         let (file, path) = self.collection_lock()?;
         let _lock = FileLock::acquire(&file, &path)?;
-        self.collect_since(&|_| options.quota_bytes, options.dry_run, Some(&self.inner().session))
+        self.collect_since(&|_| options.quota_bytes, options.dry_run, Some(&self.0.inner().session))
     }
 
     /// Opens the lock file of collections.
-    pub(crate) fn collection_lock(&self) -> Result<(File, PathBuf), StoreError> {
-        let path = self.inner().layout.path("gc.lock");
+    pub(crate) fn collection_lock(self) -> Result<(File, PathBuf), StoreError> {
+        let path = self.0.inner().layout.path("gc.lock");
         Ok((sys::open_lock_file(&path)?, path))
     }
 
-    /// Collects like [`Store::gc`], for a caller that has the lock. Keeps what was used just before
+    /// Collects like [`gc`](crate::Space::gc), for a caller that has the lock. Keeps what was used just before
     /// this process began, because a script may pass it from one command to the next.
     /// `quota_bytes` gets the counts before the collection.
     pub(crate) fn collect(
-        &self,
+        self,
         quota_bytes: &dyn Fn(&GcReport) -> u64,
     ) -> Result<GcReport, StoreError> {
         self.collect_since(quota_bytes, false, None)
@@ -96,16 +93,16 @@ impl Store {
 
     /// Collects; see [`session::find_live_sessions`] for `exact`.
     fn collect_since(
-        &self,
+        self,
         quota_bytes: &dyn Fn(&GcReport) -> u64,
         dry_run: bool,
         exact: Option<&StoreSession>,
     ) -> Result<GcReport, StoreError> {
-        let inner = self.inner();
+        let inner = self.0.inner();
         let added_before = inner.blobs.growth.added();
         let live = session::find_live_sessions(&inner.layout, exact)?;
-        let pins = self.pins()?.into_keys().collect();
-        let kept = self.reachable(pins)?;
+        let pins = self.0.pins()?.into_keys().collect();
+        let kept = self.0.closures().reachable(pins)?;
         let trees = trees_in(&inner.layout)?;
         let is_held = |it: &GcCandidate| {
             it.used >= live.oldest || it.digest.is_some_and(|digest| kept.contains(&digest))
@@ -154,8 +151,8 @@ impl Store {
             report.leftovers = self.sweep_leftovers(&live)?;
             self.note_usage(report.kept_bytes, added_before)?;
             if report.removed > 0 {
-                inner.memo.sweep(self, quota_bytes)?;
-                self.sweep_marks()?;
+                inner.memo.sweep(self.0, quota_bytes)?;
+                self.0.steps().sweep_marks()?;
                 self.remove_large_caches(quota_bytes)?;
                 overhead::measure(&inner.layout);
             }
@@ -165,31 +162,31 @@ impl Store {
 
     /// Removes all results from the memo, except the reductions that pinned thunks need. Returns their number. With
     /// `dry_run`, removes nothing.
-    pub fn clear_memo(&self, dry_run: bool) -> Result<u64, StoreError> {
-        let pinned = self.reachable(self.pins()?.into_keys().collect())?;
-        let removed = self.inner().memo.clear(pinned, dry_run)? + self.inner().recorded.count();
+    pub fn clear_memo(self, dry_run: bool) -> Result<u64, StoreError> {
+        let pinned = self.0.closures().reachable(self.0.pins()?.into_keys().collect())?;
+        let removed = self.0.inner().memo.clear(pinned, dry_run)? + self.0.inner().recorded.count();
         if !dry_run {
-            self.inner().recorded.retain(|_| false);
+            self.0.inner().recorded.retain(|_| false);
         }
         Ok(removed)
     }
 
-    pub(crate) fn free_space(&self) -> Option<FreeSpace> {
-        FreeSpace::of(self.inner().layout.root())
+    pub(crate) fn free_space(self) -> Option<FreeSpace> {
+        FreeSpace::of(self.0.inner().layout.root())
     }
 
     /// Returns the bytes to free for the reserve of the file system, and for the last write that
     /// failed.
-    pub(crate) fn missing_bytes(&self) -> u64 {
-        let next_bytes = self.inner().blobs.growth.failed_bytes();
+    pub(crate) fn missing_bytes(self) -> u64 {
+        let next_bytes = self.0.inner().blobs.growth.failed_bytes();
         self.free_space().map_or(0, |space| space.missing_bytes(next_bytes))
     }
 
     /// Removes the caches that are out of proportion to the quota. Each grows to 16 MiB.
     /// A process that has one open continues with its own copy.
-    fn remove_large_caches(&self, quota_bytes: u64) -> Result<(), StoreError> {
+    fn remove_large_caches(self, quota_bytes: u64) -> Result<(), StoreError> {
         for path in ["stat-cache", "checksums", "worth", "origins"]
-            .map(|name| self.inner().layout.path(name))
+            .map(|name| self.0.inner().layout.path(name))
         {
             // They are sparse, so their length says nothing.
             if fs::symlink_metadata(&path).is_ok_and(|it| it.blocks() * 512 > quota_bytes / 4) {
@@ -201,8 +198,8 @@ impl Store {
 
     /// Removes an object, unless it has been used since it was chosen. Returns true if it was
     /// removed.
-    fn sweep(&self, candidate: &GcCandidate, oldest: SystemTime) -> Result<bool, StoreError> {
-        let tmp = self.inner().layout.tmp();
+    fn sweep(self, candidate: &GcCandidate, oldest: SystemTime) -> Result<bool, StoreError> {
+        let tmp = self.0.inner().layout.tmp();
         let Some(aside) = sys::move_aside(&candidate.path, &tmp, "gc-")? else { return Ok(false) };
         let metadata = fs::symlink_metadata(&aside).with_path("look at", &aside)?;
         if sys::access_time(&metadata) < oldest {
@@ -215,9 +212,9 @@ impl Store {
 
     /// Removes the temporary files of dead processes. Those of processes without a session are dead
     /// after some time, in which a new process begins its session.
-    pub(crate) fn sweep_leftovers(&self, live: &Live) -> Result<u64, StoreError> {
+    pub(crate) fn sweep_leftovers(self, live: &Live) -> Result<u64, StoreError> {
         let settled = SystemTime::now() - SESSION_BEGIN_MAX;
-        let tmp = self.inner().layout.tmp();
+        let tmp = self.0.inner().layout.tmp();
         let mut removed = 0;
         for entry in fs::read_dir(&tmp).with_path("list", &tmp)? {
             let path = entry.with_path("list", &tmp)?.path();

@@ -24,5 +24,10 @@ pub(crate) mod session;
 pub(crate) mod tree_size;
 mod worth;
 
-pub use eviction::{GcOptions, GcReport, QUOTA_BYTES_DEFAULT};
+pub use crate::options::QUOTA_BYTES_DEFAULT;
+pub use eviction::{GcOptions, GcReport};
 pub use quota::RELEASE_TIMEOUT;
+
+/// The size of a store: its quota, and the collection of garbage.
+#[derive(Clone, Copy, Debug)]
+pub struct Space<'a>(pub(crate) &'a crate::Store);

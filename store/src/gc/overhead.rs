@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::store::layout::Layout;
+use crate::layout::Layout;
 use crate::sys::{self, files};
 
 /// File with the overhead that the last collection has measured, without the parts that grow between two.

@@ -20,118 +20,25 @@ use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
 
-use parking_lot::{Condvar, Mutex};
-
-use crate::Store;
+use super::Space;
+use crate::error::{Context, StoreError};
 use crate::gc::{GcOptions, GcReport, overhead, session};
-use crate::store::error::{Context, StoreError};
-use crate::store::layout::Layout;
+use crate::growth::Growth;
+use crate::layout::Layout;
 use crate::sys::lock::FileLock;
 use crate::sys::{self, files};
 
-/// Size of a block on most file systems. A collection counts the real blocks.
-pub(super) const BLOCK_BYTES: u64 = 4096;
-
 /// Share of the quota that is left after a collection, in percent.
 const LEFT_PERCENT: u64 = 90;
-
-/// Maximum number of bytes that a process adds before it checks the total.
-const STEP_BYTES_MAX: u64 = 64 * 1024 * 1024;
-const STEP_BYTES_MIN: u64 = 64 * 1024;
-
-/// Maximum time that an ending process waits for its own collection.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Time for which a collection frees space for a write that failed.
-const FAILED_COUNTS: Duration = Duration::from_secs(60);
 
 /// Time for a node to release the objects that it no longer needs. It checks every two seconds.
 pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Interval at which a process that needs space checks whether there is some.
 const LOOK: Duration = Duration::from_millis(50);
-
-/// Bytes that this process has added since it last stored its count.
-#[derive(Debug)]
-pub(crate) struct Growth {
-    quota_bytes: AtomicU64,
-    added: AtomicU64,
-    /// Size and time of the last write for which there was no space.
-    failed: Mutex<Option<(u64, Instant)>>,
-    /// Number of requests for a collection in the background that have not been served.
-    requests: Mutex<u64>,
-    ended: Condvar,
-}
-
-impl Growth {
-    pub(crate) fn new(quota_bytes: u64) -> Self {
-        let (added, failed, requests, ended) = Default::default();
-        Self { quota_bytes: quota_bytes.into(), added, failed, requests, ended }
-    }
-
-    /// Counts a file of this length that was added to the store.
-    pub(crate) fn add_file(&self, length: u64) {
-        self.added.fetch_add(length.next_multiple_of(BLOCK_BYTES), Ordering::Relaxed);
-    }
-
-    pub(crate) fn added(&self) -> u64 {
-        self.added.load(Ordering::Relaxed)
-    }
-
-    /// Returns the size of the last write for which there was no space. It counts for a while, so that
-    /// long-running processes can release the objects that they no longer use.
-    pub(crate) fn failed_bytes(&self) -> u64 {
-        let failed = *self.failed.lock();
-        failed.map_or(0, |(bytes, at)| if at.elapsed() < FAILED_COUNTS { bytes } else { 0 })
-    }
-
-    fn set_failed(&self, bytes: Option<u64>) {
-        let failed = bytes.map(|bytes| (bytes, Instant::now()));
-        *self.failed.lock() = failed;
-    }
-
-    fn forget(&self, bytes: u64) {
-        let less = |added: u64| Some(added.saturating_sub(bytes));
-        let _ = self.added.try_update(Ordering::Relaxed, Ordering::Relaxed, less);
-    }
-
-    fn step(&self) -> u64 {
-        (self.quota_bytes.load(Ordering::Relaxed) / 32).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX)
-    }
-
-    fn is_due(&self) -> bool {
-        self.added.load(Ordering::Relaxed) >= self.step()
-    }
-
-    /// Adds a request, and returns true if no thread serves it yet.
-    fn request(&self) -> bool {
-        let mut requests = self.requests.lock();
-        *requests += 1;
-        *requests == 1
-    }
-
-    /// Collects until no request is left. A collection may miss objects that are added while it runs.
-    fn serve(&self, collect: impl Fn()) {
-        let mut served = *self.requests.lock();
-        while served > 0 {
-            collect();
-            let mut requests = self.requests.lock();
-            *requests -= served;
-            served = *requests;
-        }
-        self.ended.notify_all();
-    }
-
-    /// Waits a limited time for the thread that collects, if there is one.
-    fn wait_for_collecting(&self) {
-        let mut requests = self.requests.lock();
-        // The next process that opens the store finishes the collection.
-        self.ended.wait_while_for(&mut requests, |requests| *requests > 0, CLOSE_TIMEOUT);
-    }
-}
 
 /// The total that all processes share.
 struct Usage {
@@ -167,23 +74,23 @@ impl Usage {
     }
 }
 
-impl Store {
+impl Space<'_> {
     /// Returns the quota, in bytes.
-    pub fn quota_bytes(&self) -> u64 {
-        self.inner().blobs.growth.quota_bytes.load(Ordering::Relaxed)
+    pub fn quota_bytes(self) -> u64 {
+        self.0.inner().blobs.growth.quota_bytes.load(Ordering::Relaxed)
     }
 
     /// Changes the quota for this process, and starts a collection if the store exceeds it.
-    pub fn set_quota_bytes(&self, bytes: u64) {
-        if self.inner().blobs.growth.quota_bytes.swap(bytes, Ordering::Relaxed) > bytes {
+    pub fn set_quota_bytes(self, bytes: u64) {
+        if self.0.inner().blobs.growth.quota_bytes.swap(bytes, Ordering::Relaxed) > bytes {
             self.collect_in_background();
         }
     }
 
     /// Checks the total if this process has added many bytes, and collects if necessary. Also keeps the durable mark recent.
-    pub(crate) fn check_growth(&self) {
-        self.inner().committer.renew_mark();
-        if self.inner().blobs.growth.is_due() {
+    pub(crate) fn check_growth(self) {
+        self.0.inner().committer.renew_mark();
+        if self.0.inner().blobs.growth.is_due() {
             self.collect_in_background();
         }
     }
@@ -191,7 +98,7 @@ impl Store {
     /// Writes something of this length. If there is no space, removes objects that nobody uses, and
     /// tries again.
     pub(crate) fn with_space<T>(
-        &self,
+        self,
         bytes: u64,
         write: impl Fn() -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
@@ -199,7 +106,7 @@ impl Store {
         if !matches!(first, Err(StoreError::Full { .. })) {
             return first;
         }
-        let growth = &self.inner().blobs.growth;
+        let growth = &self.0.inner().blobs.growth;
         growth.set_failed(Some(bytes));
         self.make_space()?;
         let second = write();
@@ -209,12 +116,12 @@ impl Store {
         second
     }
 
-    fn make_space(&self) -> Result<(), StoreError> {
+    fn make_space(self) -> Result<(), StoreError> {
         let options = GcOptions { quota_bytes: self.quota_bytes(), dry_run: false };
         if self.gc(&options)?.excess_bytes == 0 {
             return Ok(());
         }
-        let inner = self.inner();
+        let inner = self.0.inner();
         if session::renewals(&inner.layout)?.contains_key(inner.session.path()) {
             // This process itself releases objects, at its next check.
             return self.request_space();
@@ -226,16 +133,16 @@ impl Store {
     }
 
     /// Starts a collection if the store exceeds its quota, after the one that this process may be running.
-    pub fn collect_in_background(&self) {
-        let growth = &self.inner().blobs.growth;
+    pub fn collect_in_background(self) {
+        let growth = &self.0.inner().blobs.growth;
         if !growth.request() {
             return;
         }
-        let store = self.clone();
+        let store = self.0.clone();
         let thread = std::thread::Builder::new().name("store-collect".to_owned());
         let begun = thread.spawn(move || {
             // The next call tries again. A persistent problem also shows in other operations.
-            store.inner().blobs.growth.serve(|| drop(store.enforce_quota()));
+            store.inner().blobs.growth.serve(|| drop(store.space().enforce_quota()));
         });
         if begun.is_err() {
             growth.serve(|| {});
@@ -243,15 +150,15 @@ impl Store {
     }
 
     /// Collects before this process ends, when its objects are no longer in use.
-    pub(crate) fn collect_before_exit(&self) {
-        self.inner().blobs.growth.wait_for_collecting();
+    pub(crate) fn collect_before_exit(self) {
+        self.0.inner().blobs.growth.wait_for_collecting();
         // The next process that opens the store tries again.
         let _ = self.enforce_quota();
     }
 
     /// Collects if the store exceeds its quota or the file system is nearly full, and no other process
     /// is collecting. Returns the report if it did.
-    pub(crate) fn enforce_quota(&self) -> Result<Option<GcReport>, StoreError> {
+    pub(crate) fn enforce_quota(self) -> Result<Option<GcReport>, StoreError> {
         let room = self.room_in(self.quota_bytes());
         match self.note_growth()? {
             Some(bytes) if bytes <= room && self.missing_bytes() == 0 => return Ok(None),
@@ -269,13 +176,13 @@ impl Store {
     }
 
     /// Returns the part of a size of the store that its log, its index and its directories leave to objects.
-    pub fn room_in(&self, bytes: u64) -> u64 {
-        overhead::room_in(&self.inner().layout, bytes)
+    pub fn room_in(self, bytes: u64) -> u64 {
+        overhead::room_in(&self.0.inner().layout, bytes)
     }
 
     /// Collects until the store has at most this size, which may be less than its quota. Returns false if too many
     /// objects are in use, and asks long-running processes to release them.
-    pub fn reduce_to(&self, bytes: u64) -> Result<bool, StoreError> {
+    pub fn reduce_to(self, bytes: u64) -> Result<bool, StoreError> {
         let (file, path) = self.collection_lock()?;
         let _lock = FileLock::acquire(&file, &path)?;
         let bytes = bytes.min(self.room_in(self.quota_bytes()));
@@ -288,28 +195,28 @@ impl Store {
     }
 
     /// Returns the size of the store without listing it; `None` if it was never counted.
-    pub fn used_bytes(&self) -> Result<Option<u64>, StoreError> {
-        Ok(self.note_growth()?.map(|bytes| bytes + self.inner().blobs.growth.added()))
+    pub fn used_bytes(self) -> Result<Option<u64>, StoreError> {
+        Ok(self.note_growth()?.map(|bytes| bytes + self.0.inner().blobs.growth.added()))
     }
 
     /// Adds the bytes of this process to the shared total, and returns it; `None` if it was never
     /// counted.
-    pub(crate) fn note_growth(&self) -> Result<Option<u64>, StoreError> {
-        let inner = self.inner();
+    pub(crate) fn note_growth(self) -> Result<Option<u64>, StoreError> {
+        let inner = self.0.inner();
         note_growth(&inner.layout, &inner.blobs.growth)
     }
 
     /// Stores the total that a collection counted. `added_before` are the bytes that this process
     /// had added when the collection began; later ones may not have been counted.
-    pub(crate) fn note_usage(&self, bytes: u64, added_before: u64) -> Result<(), StoreError> {
-        let usage = Usage::open(&self.inner().layout)?;
+    pub(crate) fn note_usage(self, bytes: u64, added_before: u64) -> Result<(), StoreError> {
+        let usage = Usage::open(&self.0.inner().layout)?;
         let _lock = FileLock::try_acquire(&usage.file, &usage.path)?;
-        self.inner().blobs.growth.forget(added_before);
+        self.0.inner().blobs.growth.forget(added_before);
         usage.write(bytes)
     }
 
-    fn request_space(&self) -> Result<(), StoreError> {
-        let path = self.inner().layout.path("wanted");
+    fn request_space(self) -> Result<(), StoreError> {
+        let path = self.0.inner().layout.path("wanted");
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(false).mode(0o600);
         let file = files::open(&path, &mut options).with_path("open", &path)?;
@@ -318,29 +225,29 @@ impl Store {
 
     /// Returns true if the file system is nearly full, and collections could not change that. Costs one
     /// `statvfs`.
-    pub fn is_disk_low(&self) -> bool {
-        let next_bytes = self.inner().blobs.growth.failed_bytes();
+    pub fn is_disk_low(self) -> bool {
+        let next_bytes = self.0.inner().blobs.growth.failed_bytes();
         self.free_space().is_some_and(|space| space.is_low(next_bytes))
     }
 
     /// Returns the last time that a collection found too many objects in use by sessions. Costs one
     /// `stat`.
-    pub fn space_requested_at(&self) -> Option<SystemTime> {
-        let path = self.inner().layout.path("wanted");
+    pub fn space_requested_at(self) -> Option<SystemTime> {
+        let path = self.0.inner().layout.path("wanted");
         std::fs::symlink_metadata(path).and_then(|metadata| metadata.modified()).ok()
     }
 
-    /// Declares that this process checks [`Store::space_requested_at`] and renews its session if it
+    /// Declares that this process checks [`space_requested_at`](crate::Space::space_requested_at) and renews its session if it
     /// can.
-    pub fn mark_session_renewable(&self) -> Result<(), StoreError> {
-        self.inner().memo.make_lasting();
-        self.inner().session.mark_renewed()
+    pub fn mark_session_renewable(self) -> Result<(), StoreError> {
+        self.0.inner().memo.make_lasting();
+        self.0.inner().session.mark_renewed()
     }
 
     /// Asks long-running processes to release objects that they do not use, and waits until one
     /// has, for at most `patience`. Returns false if none did.
-    pub fn wait_for_space(&self, patience: Duration) -> Result<bool, StoreError> {
-        let layout = &self.inner().layout;
+    pub fn wait_for_space(self, patience: Duration) -> Result<bool, StoreError> {
+        let layout = &self.0.inner().layout;
         let before = session::renewals(layout)?;
         if before.is_empty() {
             return Ok(false);
@@ -357,7 +264,7 @@ impl Store {
     }
 }
 
-/// See [`Store::note_growth`]. If another process is doing the same, this one keeps its count until
+/// See [`note_growth`](crate::Space::note_growth). If another process is doing the same, this one keeps its count until
 /// the next time.
 pub(crate) fn note_growth(layout: &Layout, growth: &Growth) -> Result<Option<u64>, StoreError> {
     let usage = Usage::open(layout)?;

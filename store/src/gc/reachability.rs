@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 
 use crate::Store;
 use crate::blob::FileForm;
-use crate::store::error::{Context, StoreError};
+use crate::error::{Context, StoreError};
 use crate::sys::files;
 
 /// Type of an object, judged by its first bytes.
@@ -26,10 +26,20 @@ enum ObjectType {
     Plain,
 }
 
-impl Store {
+/// The objects that trees, thunks and results reach.
+#[derive(Clone, Copy, Debug)]
+pub struct Closures<'a>(pub(crate) &'a Store);
+
+impl Closures<'_> {
+    /// Returns true if the tree and everything reachable from it are in the store, and marks it all
+    /// as used.
+    pub fn contains_tree(self, name: mesh_protocol::name::ValueName) -> bool {
+        self.is_complete_tree(name, 0)
+    }
+
     /// Returns all objects in the store that are reachable from `roots`, including these. Bytes
     /// that only look like a tree or thunk may add too many objects, but never too few.
-    pub(crate) fn reachable(&self, roots: Vec<Digest>) -> Result<HashSet<Digest>, StoreError> {
+    pub(crate) fn reachable(self, roots: Vec<Digest>) -> Result<HashSet<Digest>, StoreError> {
         let mut reached = HashSet::new();
         let mut queue = roots;
         while let Some(digest) = queue.pop() {
@@ -41,7 +51,7 @@ impl Store {
                 ObjectType::Thunk => queue.extend(self.inputs_of(digest)),
                 ObjectType::Plain => {}
             }
-            if let Some(reduction) = self.inner().memo.reduction(ThunkName(digest))? {
+            if let Some(reduction) = self.0.inner().memo.reduction(ThunkName(digest))? {
                 queue.extend(reduction.values().map(Digest::from));
             }
         }
@@ -49,29 +59,29 @@ impl Store {
     }
 
     /// Returns the size of these objects and of all that are reachable from them, in bytes.
-    pub fn reachable_bytes(&self, roots: Vec<Digest>) -> Result<u64, StoreError> {
+    pub fn reachable_bytes(self, roots: Vec<Digest>) -> Result<u64, StoreError> {
         Ok(self.reachable(roots)?.iter().fold(0, |sum, object| object.length.saturating_add(sum)))
     }
 
     /// Returns these objects and all that are reachable from them.
-    pub fn reachable_objects(&self, roots: Vec<Digest>) -> Result<Vec<Digest>, StoreError> {
+    pub fn reachable_objects(self, roots: Vec<Digest>) -> Result<Vec<Digest>, StoreError> {
         Ok(self.reachable(roots)?.into_iter().collect())
     }
 
     /// Marks these objects and all that are reachable from them as used in the current epoch, with their executable twins
     /// and materialised trees. They then outlast the next [renewal](Store::renew).
-    pub fn mark_used(&self, roots: Vec<Digest>) -> Result<(), StoreError> {
+    pub fn mark_used(self, roots: Vec<Digest>) -> Result<(), StoreError> {
         for digest in self.reachable(roots)? {
             for form in [FileForm::Blob, FileForm::Executable, FileForm::Tree] {
-                self.inner().blobs.touch(form, digest);
+                self.0.inner().blobs.touch(form, digest);
             }
         }
         Ok(())
     }
 
     /// Returns the type of an object, without marking it as used.
-    fn type_of(&self, digest: Digest) -> Result<ObjectType, StoreError> {
-        let path = self.inner().layout.blob(digest);
+    fn type_of(self, digest: Digest) -> Result<ObjectType, StoreError> {
+        let path = self.0.inner().layout.blob(digest);
         let file = match files::open(&path, fs::OpenOptions::new().read(true)) {
             Ok(file) => file,
             // A missing object, or something else in its place, has no references.
@@ -91,14 +101,14 @@ impl Store {
         })
     }
 
-    fn entries_of(&self, digest: Digest) -> Vec<Digest> {
-        let bytes = self.inner().blobs.read(digest, limits::TREE_BYTES).unwrap_or_default();
+    fn entries_of(self, digest: Digest) -> Vec<Digest> {
+        let bytes = self.0.inner().blobs.read(digest, limits::TREE_BYTES).unwrap_or_default();
         let Ok(tree) = Tree::decode(&bytes) else { return Vec::new() };
         tree.entries().filter_map(|(_, entry)| value_of(entry)).map(Digest::from).collect()
     }
 
-    fn inputs_of(&self, digest: Digest) -> Vec<Digest> {
-        let bytes = self.inner().blobs.read(digest, limits::THUNK_BYTES).unwrap_or_default();
+    fn inputs_of(self, digest: Digest) -> Vec<Digest> {
+        let bytes = self.0.inner().blobs.read(digest, limits::THUNK_BYTES).unwrap_or_default();
         let Ok(thunk) = Thunk::decode(&bytes) else { return Vec::new() };
         let dependencies = thunk.dependencies().into_iter().map(|output| output.thunk.digest());
         let values = thunk.values().into_iter().map(Digest::from);
@@ -106,8 +116,8 @@ impl Store {
     }
 
     /// Returns true if all values of the reduction are in the store, and marks them as used.
-    pub fn is_complete(&self, reduction: &Reduction) -> bool {
-        if !reduction.values().all(|value| self.contains(value.digest())) {
+    pub fn is_complete(self, reduction: &Reduction) -> bool {
+        if !reduction.values().all(|value| self.0.contains(value.digest())) {
             return false;
         }
         reduction.outputs.values().all(|output| match output {
@@ -116,8 +126,8 @@ impl Store {
         })
     }
 
-    pub(crate) fn is_complete_tree(&self, name: ValueName, depth: usize) -> bool {
-        let inner = self.inner();
+    pub(crate) fn is_complete_tree(self, name: ValueName, depth: usize) -> bool {
+        let inner = self.0.inner();
         let quarantine = inner.layout.path("quarantine");
         // An object that a session marked as used leaves the store through quarantine, which
         // changes this time, or is lost.
@@ -127,10 +137,10 @@ impl Store {
         if inner.complete_trees.has(name, seal) {
             return true;
         }
-        let Ok(tree) = self.read_tree(name) else { return false };
+        let Ok(tree) = self.0.trees().read_tree(name) else { return false };
         let complete = depth <= limits::TREE_DEPTH
             && tree.entries().all(|(_, entry)| match entry {
-                TreeEntry::File { name, .. } => self.contains(name.digest()),
+                TreeEntry::File { name, .. } => self.0.contains(name.digest()),
                 TreeEntry::Directory(name) => self.is_complete_tree(*name, depth + 1),
                 TreeEntry::Symlink(_) => true,
             });

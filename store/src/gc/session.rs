@@ -23,8 +23,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
-use crate::store::error::{Context, StoreError};
-use crate::store::layout::Layout;
+use crate::error::{Context, StoreError};
+use crate::layout::Layout;
 use crate::sys::files;
 use crate::sys::lock;
 use crate::sys::{self, Temporary};

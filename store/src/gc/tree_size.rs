@@ -9,8 +9,8 @@ use std::path::Path;
 use rustix::fs::{Dir, Mode, OFlags};
 use rustix::io::Errno;
 
-use crate::gc::quota::BLOCK_BYTES;
-use crate::store::error::{Context, StoreError};
+use crate::error::{Context, StoreError};
+use crate::growth::BLOCK_BYTES;
 use crate::sys;
 
 /// Returns the space of one entry of a tree, in bytes.

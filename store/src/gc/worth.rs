@@ -8,8 +8,8 @@ use std::time::SystemTime;
 use mesh_protocol::name::Digest;
 use mesh_protocol::thunk::Reduction;
 
-use crate::Store;
-use crate::store::error::StoreError;
+use super::Space;
+use crate::error::StoreError;
 
 /// Rate at which an object that costs no run comes back, in bytes per microsecond.
 const RELOAD_RATE: u64 = 100;
@@ -55,18 +55,18 @@ impl Worth {
     }
 }
 
-impl Store {
-    pub(super) fn worth(&self) -> Result<Worth, StoreError> {
+impl Space<'_> {
+    pub(super) fn worth(self) -> Result<Worth, StoreError> {
         let mut of_memo = Vec::new();
         let mut add = |result: &Reduction| {
             let factor = factor(result);
             let outputs = result.values().filter(|it| factor > 1 && it.digest().length > 0);
             of_memo.extend(outputs.map(|it| packed(it.digest(), factor)));
         };
-        self.for_each_reduction(&mut |it| add(&it))?;
+        self.0.for_each_reduction(&mut |it| add(&it))?;
         let mut next = Some(0);
         while let Some(first) = next {
-            next = self.copies().read_page(first, |_| true, |it| add(&it.reduction))?;
+            next = self.0.copies().read_page(first, |_| true, |it| add(&it.reduction))?;
         }
         of_memo.sort_unstable();
         Ok(Worth { of_memo, now: SystemTime::now() })
@@ -90,7 +90,7 @@ mod tests {
     #[test]
     fn expensive_outputs_outlast_cheap_ones_that_were_used_later() {
         let home = tempfile::tempdir().unwrap();
-        let open = || Store::open(StoreOptions::new(home.path())).unwrap();
+        let open = || crate::Store::open(StoreOptions::new(home.path())).unwrap();
         let store = open();
         // Days since the last use, and CPU time in milliseconds.
         let results = [(5, 900), (5, 900), (1, 0), (99, 900)];
@@ -112,7 +112,10 @@ mod tests {
         }));
         drop(store);
         let store = open();
-        store.gc(&GcOptions { quota_bytes: 2 * BYTES as u64 + 8192, dry_run: false }).unwrap();
+        store
+            .space()
+            .gc(&GcOptions { quota_bytes: 2 * BYTES as u64 + 8192, dry_run: false })
+            .unwrap();
         let stay = Vec::from_iter(objects.iter().map(|object| store.contains(*object)));
         assert_eq!(stay, [true, true, false, false]);
     }

@@ -13,9 +13,9 @@ use super::index::{Index, IndexError, IndexFiles, Query};
 use super::log::{Log, LogEvent, Position, Sink};
 use super::remote::{Client, Server};
 use super::tables::changes_of;
-use crate::store::error::StoreError;
-use crate::store::layout::Layout;
-use crate::store::notice::{Notice, Notices, RebuildReason};
+use crate::error::StoreError;
+use crate::layout::Layout;
+use crate::notice::{Notice, Notices, RebuildReason};
 use crate::sys::lock::SharedLock;
 
 /// Time for which a process waits for the owner of the index of an empty log.

@@ -14,7 +14,7 @@ use super::Entry;
 use super::log::record::Kind;
 use super::tables::{self, CopyHead, Table, key_of};
 use crate::Store;
-use crate::store::error::StoreError;
+use crate::error::StoreError;
 use crate::sys;
 
 /// File that exists while the store belongs to a member.

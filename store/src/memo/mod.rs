@@ -30,9 +30,9 @@ use self::index::Query;
 use self::log::record::{Kind, Record};
 use self::log::{Location, Log, Source};
 use self::tables::{REVOCATION, Table, key_of};
-use crate::store::error::StoreError;
-use crate::store::layout::Layout;
-use crate::store::notice::Notices;
+use crate::error::StoreError;
+use crate::layout::Layout;
+use crate::notice::Notices;
 use crate::sys::lock::{LockGuard, SharedLock};
 
 #[derive(Debug)]

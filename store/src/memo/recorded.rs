@@ -14,8 +14,8 @@ use mesh_protocol::name::Digest;
 
 use super::log::record::{DIGEST_BYTES, digest_bytes, digest_from};
 use crate::blob::table::{Key, Table};
-use crate::store::error::{Context, StoreError};
-use crate::store::layout::Layout;
+use crate::error::{Context, StoreError};
+use crate::layout::Layout;
 use crate::{ObjectCopy, Store};
 
 /// Number of buckets. A table then has room for 262,144 entries in 16 MiB.
@@ -68,16 +68,20 @@ fn subject_of(file: &Path) -> Digest {
     Digest::of(file.as_os_str().as_encoded_bytes())
 }
 
-impl Store {
+/// The observed runs of a store, and the files that they have made.
+#[derive(Clone, Copy, Debug)]
+pub struct Runs<'a>(pub(crate) &'a Store);
+
+impl Runs<'_> {
     /// Returns the objects with the results of a command, the latest first. They may have been collected.
-    pub fn results(&self, key: Digest) -> Vec<Digest> {
-        let table = &self.inner().recorded.results;
+    pub fn results(self, key: Digest) -> Vec<Digest> {
+        let table = &self.0.inner().recorded.results;
         let at = |rank| digest_from(&with_key(&key, rank, |key| table.get(key))?);
         (0..limits::RESULTS_KEPT).filter_map(at).collect()
     }
 
     /// Makes an object the latest result of a command, in place of the oldest one if there are too many.
-    pub fn add_result(&self, key: Digest, result: Digest) -> Result<(), StoreError> {
+    pub fn add_result(self, key: Digest, result: Digest) -> Result<(), StoreError> {
         let mut all = self.results(key);
         if all.first() == Some(&result) {
             return Ok(());
@@ -88,8 +92,8 @@ impl Store {
     }
 
     /// Replaces the results of a command by the first [`limits::RESULTS_KEPT`] of these.
-    pub fn set_results(&self, key: Digest, results: &[Digest]) -> Result<(), StoreError> {
-        let table = &self.inner().recorded.results;
+    pub fn set_results(self, key: Digest, results: &[Digest]) -> Result<(), StoreError> {
+        let table = &self.0.inner().recorded.results;
         let set = |rank| -> io::Result<()> {
             with_key(&key, rank, |key| match results.get(rank) {
                 Some(result) => table.try_set(key, &digest_bytes(*result)),
@@ -100,32 +104,32 @@ impl Store {
     }
 
     /// Returns the object that describes the last command that has made a file.
-    pub fn maker(&self, file: &Path) -> Option<Digest> {
-        digest_from(&with_key(&subject_of(file), 0, |key| self.inner().recorded.makers.get(key))?)
+    pub fn maker(self, file: &Path) -> Option<Digest> {
+        digest_from(&with_key(&subject_of(file), 0, |key| self.0.inner().recorded.makers.get(key))?)
     }
 
     /// Records the object that describes the command that has made a file.
-    pub fn set_maker(&self, file: &Path, maker: Digest) {
-        let table = &self.inner().recorded.makers;
+    pub fn set_maker(self, file: &Path, maker: Digest) {
+        let table = &self.0.inner().recorded.makers;
         with_key(&subject_of(file), 0, |key| table.set(key, &digest_bytes(maker)));
     }
 
     /// Returns the object that a file with this content stands for, if the store has it.
-    pub fn origin(&self, content: Digest) -> Option<Digest> {
-        let found = with_key(&content, 0, |key| self.inner().recorded.origins.get(key))?;
-        digest_from(&found).filter(|origin| self.contains(*origin))
+    pub fn origin(self, content: Digest) -> Option<Digest> {
+        let found = with_key(&content, 0, |key| self.0.inner().recorded.origins.get(key))?;
+        digest_from(&found).filter(|origin| self.0.contains(*origin))
     }
 
     /// Records that a file with this content stands for an object, from which it differs only in the path of a project.
-    pub fn set_origin(&self, content: Digest, origin: Digest) {
-        let table = &self.inner().recorded.origins;
+    pub fn set_origin(self, content: Digest, origin: Digest) {
+        let table = &self.0.inner().recorded.origins;
         with_key(&content, 0, |key| table.set(key, &digest_bytes(origin)));
     }
 }
 
 impl ObjectCopy {
     /// Returns the digest of a copy into which the path of this project was written, and records its
-    /// [origin](Store::origin). A large one is hashed only once, since branches and reverts bring it back.
+    /// [origin](crate::Runs::origin). A large one is hashed only once, since branches and reverts bring it back.
     pub fn name_with_root(&self, store: &Store, origin: Digest, root: &str) -> Digest {
         let table = &store.inner().recorded.origins;
         let subject = (origin.length >= NAMED_BYTES_MIN).then(|| {
@@ -136,7 +140,7 @@ impl ObjectCopy {
         if let (Some(subject), None) = (subject, known) {
             with_key(&subject, 1, |key| table.set(key, &digest_bytes(content)));
         }
-        store.set_origin(content, origin);
+        store.runs().set_origin(content, origin);
         content
     }
 }
@@ -157,7 +161,7 @@ mod tests {
                 (store.put_bytes(&object).unwrap(), format!("/{}", random.below(3)));
             let bytes = [root.as_bytes(), &object[root.len()..]].concat();
             let content = ObjectCopy::from(bytes.clone()).name_with_root(&store, origin, &root);
-            assert_eq!((content, store.origin(content)), (Digest::of(&bytes), Some(origin)));
+            assert_eq!((content, store.runs().origin(content)), (Digest::of(&bytes), Some(origin)));
         }
     }
 
@@ -167,20 +171,20 @@ mod tests {
         let [store, other] = [(); 2].map(|()| Store::open(StoreOptions::new(home.path())).unwrap());
         let (key, result) = (Digest::of(b"command"), |number: u8| Digest::of(&[number]));
         for number in (0..10).chain([5]) {
-            store.add_result(key, result(number)).unwrap();
+            store.runs().add_result(key, result(number)).unwrap();
         }
-        assert_eq!(other.results(key), [5, 9, 8, 7, 6, 4, 3, 2].map(result));
-        assert_eq!(other.results(Digest::of(b"another")), []);
+        assert_eq!(other.runs().results(key), [5, 9, 8, 7, 6, 4, 3, 2].map(result));
+        assert_eq!(other.runs().results(Digest::of(b"another")), []);
 
-        store.set_maker("/a".as_ref(), result(9));
-        store.set_maker("/b".as_ref(), result(3));
+        store.runs().set_maker("/a".as_ref(), result(9));
+        store.runs().set_maker("/b".as_ref(), result(3));
         store.inner().recorded.retain(|object| object != result(9));
-        assert_eq!(other.results(key), [5, 8, 7, 6, 4, 3, 2].map(result));
-        assert_eq!(["/a", "/b"].map(|it| other.maker(it.as_ref())), [None, Some(result(3))]);
+        assert_eq!(other.runs().results(key), [5, 8, 7, 6, 4, 3, 2].map(result));
+        assert_eq!(["/a", "/b"].map(|it| other.runs().maker(it.as_ref())), [None, Some(result(3))]);
 
-        store.add_result(key, result(2)).unwrap();
-        assert_eq!(other.results(key), [2, 5, 8, 7, 6, 4, 3].map(result));
-        assert_eq!(store.clear_memo(false).unwrap(), 7);
-        assert_eq!((other.results(key), other.maker("/b".as_ref())), (vec![], None));
+        store.runs().add_result(key, result(2)).unwrap();
+        assert_eq!(other.runs().results(key), [2, 5, 8, 7, 6, 4, 3].map(result));
+        assert_eq!(store.space().clear_memo(false).unwrap(), 7);
+        assert_eq!((other.runs().results(key), other.runs().maker("/b".as_ref())), (vec![], None));
     }
 }

@@ -10,8 +10,8 @@ use super::copies::key_of_run;
 use super::tables::{Table, key_of};
 use super::{Entry, Memo};
 use crate::Store;
+use crate::error::StoreError;
 use crate::hashes::Hashes;
-use crate::store::error::StoreError;
 
 /// Size of the void records in the log from which a compaction is worth its time, in bytes.
 const VOID_BYTES_MIN: u64 = 8 * 1024 * 1024;

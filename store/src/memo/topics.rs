@@ -18,7 +18,7 @@ use mesh_protocol::wire::copies::RunMark;
 use super::log::record::Kind;
 use super::tables::{self, TOPIC_BYTES, Table, key_of};
 use crate::Store;
-use crate::store::error::StoreError;
+use crate::error::StoreError;
 
 /// A property that several results may share. Outputs and inputs count if the store had the thunk when it got the result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

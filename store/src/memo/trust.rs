@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use super::tables::{Table, key_of};
 use super::withdrawals::SWEPT_REVOCATIONS;
-use crate::store::error::StoreError;
+use crate::error::StoreError;
 use crate::{Store, files};
 
 /// The choices of one handle of a store and its clones.

@@ -12,8 +12,8 @@ use mesh_protocol::wire::copies::RunMark;
 use super::copies::Copies;
 use super::log::record::Kind;
 use super::tables::{Table, key_of};
-use crate::store::error::StoreError;
-use crate::store::layout::digest_of_entry;
+use crate::error::StoreError;
+use crate::layout::digest_of_entry;
 use crate::{Topic, sys};
 
 /// File in a store with the hash of the revocations whose results are gone from it.
@@ -127,9 +127,11 @@ impl Copies<'_> {
             copies.chain(memo.reduction(thunk)?).for_each(|it| kept.extend(objects_of(&it)));
         }
         let named = marks.iter().flat_map(|mark| self.objects_with(*mark));
-        let objects = self.0.reachable(void.iter().flat_map(objects_of).collect())?;
+        let objects = self.0.closures().reachable(void.iter().flat_map(objects_of).collect())?;
         let objects = HashSet::from_iter(objects.into_iter().chain(named));
-        for object in objects.difference(&self.0.reachable(kept)?).filter(|it| it.length > 0) {
+        for object in
+            objects.difference(&self.0.closures().reachable(kept)?).filter(|it| it.length > 0)
+        {
             sys::remove(&self.0.inner().layout.executable(*object))?;
             sys::remove(&self.0.inner().layout.blob(*object))?;
         }

@@ -10,7 +10,7 @@
 //! | way out | check |
 //! |---|---|
 //! | leases, look-ups, files on demand, jobs, results for the team, fingerprints | [`Inquiry::check`] |
-//! | records, copies and archives, which outlast their command | [`Store::readers_of`](crate::Store::readers_of) |
+//! | records, copies and archives, which outlast their command | [`readers_of`](crate::Steps::readers_of)(crate::Store::readers_of) |
 //!
 //! Non-goal: following data through programs that mesh has not started.
 
@@ -27,7 +27,7 @@ mod place;
 mod process;
 mod projects;
 mod secrecy;
-mod steps;
+pub(crate) mod steps;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};

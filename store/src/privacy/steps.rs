@@ -21,11 +21,15 @@ const KNOWN_MAX: usize = 100_000;
 /// Maximum number of directories that the mark of a run names besides its projects.
 const DIRECTORIES_MAX: usize = 8;
 
-impl Store {
+/// The owners of the steps and results of a store.
+#[derive(Clone, Copy, Debug)]
+pub struct Steps<'a>(pub(crate) &'a Store);
+
+impl Steps<'_> {
     /// Records the owners of a thunk that was just made from the files at its paths, and returns them. `owners` are
     /// those of its other sources.
     pub fn own_step(
-        &self,
+        self,
         inquiry: &mut Inquiry,
         (name, thunk): (ThunkName, &Thunk),
         mut owners: Owners,
@@ -35,14 +39,14 @@ impl Store {
             owners.add(&self.owners_of_step(output.thunk, None));
         }
         let restricted = inquiry.restricted(owners.clone());
-        self.privacy().mark_object(name.digest(), &restricted);
-        self.privacy().note_use(&restricted);
+        self.0.privacy().mark_object(name.digest(), &restricted);
+        self.0.privacy().note_use(&restricted);
         self.remember_owners(name, &owners);
         owners
     }
 
-    fn remember_owners(&self, name: ThunkName, owners: &Owners) {
-        let mut steps = self.privacy().0.steps.lock();
+    fn remember_owners(self, name: ThunkName, owners: &Owners) {
+        let mut steps = self.0.privacy().0.steps.lock();
         if steps.len() > KNOWN_MAX {
             steps.clear();
         }
@@ -50,8 +54,8 @@ impl Store {
     }
 
     /// Returns the owners of any thunk, with those of all that it depends on. `thunk` is needed if it is not stored.
-    pub fn owners_of_step(&self, name: ThunkName, thunk: Option<&Thunk>) -> Owners {
-        let (privacy, mut found) = (self.privacy(), HashMap::<ThunkName, Owners>::new());
+    pub fn owners_of_step(self, name: ThunkName, thunk: Option<&Thunk>) -> Owners {
+        let (privacy, mut found) = (self.0.privacy(), HashMap::<ThunkName, Owners>::new());
         let mut inquiry = privacy.inquiry();
         // Each thunk returns with its dependencies when those are done. Chains are too long for recursion.
         let mut left: Vec<(ThunkName, Option<Vec<ThunkName>>)> = vec![(name, None)];
@@ -69,7 +73,7 @@ impl Store {
             } else if !found.contains_key(&next) {
                 let owners = found.entry(next).or_insert(privacy.of_object(next.digest()));
                 let given = thunk.filter(|_| next == name);
-                let stored = given.is_none().then(|| self.read_thunk(next).ok()).flatten();
+                let stored = given.is_none().then(|| self.0.read_thunk(next).ok()).flatten();
                 let Some(thunk) = given.or(stored.as_ref()) else { continue };
                 // Its private files are in its mark, if it was made from the files at its paths.
                 owners.add(&self.owners_of_files(&mut inquiry, thunk).projects());
@@ -87,7 +91,7 @@ impl Store {
         owners
     }
 
-    fn owners_of_files(&self, inquiry: &mut Inquiry, thunk: &Thunk) -> Owners {
+    fn owners_of_files(self, inquiry: &mut Inquiry, thunk: &Thunk) -> Owners {
         let (spec, mut owners) = (thunk.spec(), Owners::default());
         let directory = Path::new(spec.function.working_directory.as_str());
         inquiry.set_work(directory);
@@ -118,7 +122,8 @@ impl Store {
                 owners.add(&around);
             }
             trees.extend(inner.into_iter().map(|(name, tree)| (path.join(name), tree)));
-            if let Some(Ok(tree)) = (has_marks && has_files).then(|| self.read_tree(name)) {
+            if let Some(Ok(tree)) = (has_marks && has_files).then(|| self.0.trees().read_tree(name))
+            {
                 tree.entries()
                     .for_each(|(name, _)| inquiry.add_file(&path.join(name), &mut owners));
             }
@@ -126,13 +131,13 @@ impl Store {
         owners
     }
 
-    fn outline(&self, name: ValueName) -> Outline {
-        let outlines = &self.privacy().0.outlines;
+    fn outline(self, name: ValueName) -> Outline {
+        let outlines = &self.0.privacy().0.outlines;
         if let Some(known) = outlines.lock().get(&name) {
             return known.clone();
         }
         // This machine cannot send a tree that it lacks.
-        let Ok(tree) = self.read_tree(name) else { return Outline::default() };
+        let Ok(tree) = self.0.trees().read_tree(name) else { return Outline::default() };
         let inner = Vec::from_iter(tree.entries().filter_map(|(name, entry)| match entry {
             TreeEntry::Directory(tree) => Some((name.to_owned(), *tree)),
             TreeEntry::File { .. } | TreeEntry::Symlink(_) => None,
@@ -145,22 +150,22 @@ impl Store {
     }
 
     /// Checks that this process may send a thunk. Volunteers count if the thunk is given, and may go to them.
-    pub fn check_step(&self, name: ThunkName, thunk: Option<&Thunk>) -> Result<(), Refusal> {
+    pub fn check_step(self, name: ThunkName, thunk: Option<&Thunk>) -> Result<(), Refusal> {
         let is_public =
             process::OBEYED.get().zip(thunk).is_some_and(|(it, thunk)| it.1.is_public(thunk));
-        self.privacy().inquiry().check(&self.owners_of_step(name, thunk), is_public)
+        self.0.privacy().inquiry().check(&self.owners_of_step(name, thunk), is_public)
     }
 
     /// Records the owners of a new result of a thunk or of one of its variants, also for restrictions that come later.
-    pub fn own_result(&self, name: ThunkName, result: &Reduction) {
-        let (privacy, mut owners) = (self.privacy(), self.owners_of_step(name, None));
+    pub fn own_result(self, name: ThunkName, result: &Reduction) {
+        let (privacy, mut owners) = (self.0.privacy(), self.owners_of_step(name, None));
         let restricted = privacy.inquiry().restricted(owners.clone());
         if !restricted.is_empty() {
             result.values().for_each(|it| privacy.mark_object(it.digest(), &restricted));
         }
         owners.apply_settings();
         // A directory may yet become a project.
-        if let Ok(thunk) = self.read_thunk(name) {
+        if let Ok(thunk) = self.0.read_thunk(name) {
             owners.add_directory(thunk.spec().function.working_directory.as_str().as_ref());
             let inputs =
                 thunk.spec().inputs.keys().filter_map(|it| Path::new(it.as_str()).parent());
@@ -174,12 +179,12 @@ impl Store {
     }
 
     /// Passes owners to the files of an output that is about to be written. Other files in its directory keep theirs.
-    pub fn own_output(&self, output: &OutputObject, path: &Path, owners: &Owners) {
-        let mut inquiry = self.privacy().inquiry();
+    pub fn own_output(self, output: &OutputObject, path: &Path, owners: &Owners) {
+        let mut inquiry = self.0.privacy().inquiry();
         let tree = matches!(output, OutputObject::Tree(_)).then(|| output.object());
         let mut left = vec![(path.to_owned(), tree)];
         while let Some((path, tree)) = left.pop() {
-            let Some(Ok(tree)) = tree.map(|it| self.read_tree(it)) else {
+            let Some(Ok(tree)) = tree.map(|it| self.0.trees().read_tree(it)) else {
                 inquiry.mark(&path, owners);
                 continue;
             };
@@ -192,17 +197,17 @@ impl Store {
     }
 
     /// Records that the results under a name, which is not that of a thunk, describe the project in a directory.
-    pub fn own_results_of(&self, name: ThunkName, directory: &Path) {
-        let mut owners = self.privacy().inquiry().of_path(directory);
+    pub fn own_results_of(self, name: ThunkName, directory: &Path) {
+        let mut owners = self.0.privacy().inquiry().of_path(directory);
         owners.add_directory(directory);
-        self.privacy().mark_object(name.digest(), &owners);
+        self.0.privacy().mark_object(name.digest(), &owners);
     }
 
     /// Returns the members that may get a stored result now; `None` if it stays on this machine.
-    pub fn readers_of(&self, result: &Reduction) -> Option<Readers> {
+    pub fn readers_of(self, result: &Reduction) -> Option<Readers> {
         (result.executor != Reduction::PRIVATE).then_some(())?;
-        (!self.read_thunk(result.thunk).is_ok_and(|it| it.is_for_one_call())).then_some(())?;
-        let privacy = self.privacy();
+        (!self.0.read_thunk(result.thunk).is_ok_and(|it| it.is_for_one_call())).then_some(())?;
+        let privacy = self.0.privacy();
         let mut owners = privacy.of_object(result.thunk.digest());
         if let Some(run) = name_of_run(result) {
             owners.add(&privacy.of_object(run));
@@ -214,16 +219,16 @@ impl Store {
     }
 
     /// Removes the marks of files, objects and results that are gone.
-    pub(crate) fn sweep_marks(&self) -> Result<(), StoreError> {
+    pub(crate) fn sweep_marks(self) -> Result<(), StoreError> {
         let mut used = Hashes::default();
-        self.for_each_reduction(&mut |it| {
+        self.0.for_each_reduction(&mut |it| {
             name_of_run(&it).iter().chain([&it.thunk.digest()]).for_each(|it| used.add(&it.sha256));
         })?;
         let is_of_result = used.sorted();
         let is_used =
-            |name: Digest| is_of_result(&name.sha256) || self.inner().layout.blob(name).exists();
-        self.privacy().0.marks.sweep(is_used);
-        self.privacy().0.made.records.sweep(is_used);
+            |name: Digest| is_of_result(&name.sha256) || self.0.inner().layout.blob(name).exists();
+        self.0.privacy().0.marks.sweep(is_used);
+        self.0.privacy().0.made.records.sweep(is_used);
         Ok(())
     }
 }

@@ -14,8 +14,8 @@ use parking_lot::{Condvar, Mutex};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
+use crate::error::{Context, StoreError};
 use crate::fault::{self, FaultPoint};
-use crate::store::error::{Context, StoreError};
 use crate::sys;
 
 /// Maximum time to wait for a lock. Appending to the log takes microseconds, and compacting it

@@ -18,8 +18,8 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use self::times::time_of;
+use crate::error::{Context, StoreError};
 use crate::fault::{self, FaultPoint};
-use crate::store::error::{Context, StoreError};
 
 /// Modification time of every object, in seconds since 1970 (2001-09-09 01:46:40 UTC). A job sees
 /// the same time of its inputs on every machine, and an object with another time was modified.

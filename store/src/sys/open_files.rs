@@ -12,7 +12,7 @@ use std::os::fd::AsRawFd;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::store::error::{Context, StoreError};
+use crate::error::{Context, StoreError};
 
 /// Maximum number of checks before the file counts as busy.
 const LOOKS_MAX: u32 = 2_000;
@@ -20,7 +20,7 @@ const LOOKS_MAX: u32 = 2_000;
 const PAUSE: Duration = Duration::from_micros(500);
 
 /// Waits until nobody has the file open for writing, or a second has passed.
-pub(crate) fn wait_for_writers(path: &Path) -> Result<(), StoreError> {
+pub fn wait_for_writers(path: &Path) -> Result<(), StoreError> {
     wait(path, || std::thread::sleep(PAUSE)).with_path("look at", path)
 }
 

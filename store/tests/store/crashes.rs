@@ -48,7 +48,7 @@ fn check_after_crash(store: &Store, flushed: u32) {
         assert_eq!(found.outputs.values().collect::<Vec<_>>(), [&wanted]);
         store.read(name.digest(), 1000).unwrap();
     }
-    assert_eq!(store.verify(&mut |_| {}).unwrap().corrupt, []);
+    assert_eq!(store.health().verify(&mut |_| {}).unwrap().corrupt, []);
     // The store can still be used.
     let next = reduction(store, "next");
     store.record(&next).unwrap();
@@ -123,7 +123,7 @@ fn a_full_disk_is_reported_and_survived() {
     assert!(matches!(full, Some(StoreError::Full { .. })), "{full:?}");
     assert!(fs::read_dir(store.root().join("tmp")).unwrap().next().is_none(), "no debris");
     assert_eq!(*store.find_reduction(known.thunk).unwrap().unwrap(), known);
-    assert_eq!(store.verify(&mut |_| {}).unwrap().corrupt, []);
+    assert_eq!(store.health().verify(&mut |_| {}).unwrap().corrupt, []);
     fs::remove_file(blob_path(&store, stored[0])).unwrap();
     store.put_bytes(b"there is room again").unwrap();
 }

@@ -32,7 +32,7 @@ fn neither_the_next_owner_nor_another_process_reads_the_log() {
     let home = tempfile::tempdir().unwrap();
     let owner = open(home.path());
     let result = fill(&owner, 20_000);
-    let log_bytes = owner.stats().unwrap().log_bytes;
+    let log_bytes = owner.health().stats().unwrap().log_bytes;
     let cost = || {
         let (before, store) = (read_bytes(), open(home.path()));
         assert!(store.find_reduction(thunk(7)).unwrap().is_some());
@@ -60,7 +60,7 @@ fn handles_that_come_and_go_agree_with_a_map() {
         match random.below(1000) {
             0..8 => handles[at] = open(home.path()),
             8 => {
-                handles[at].clear_memo(false).unwrap();
+                handles[at].space().clear_memo(false).unwrap();
                 model.clear();
             }
             9..100 => {
@@ -95,7 +95,7 @@ fn an_owner_that_does_not_answer_blocks_nobody() {
     let store = open(home.path());
     store.forget(thunk(1)).unwrap();
     assert_eq!([1, 2].map(|it| store.find_reduction(thunk(it)).unwrap().is_some()), [false, true]);
-    assert_eq!(store.stats().unwrap().index, "memory");
+    assert_eq!(store.health().stats().unwrap().index, "memory");
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn the_index_of_a_node_outlasts_a_restart_of_the_machine() {
         let home = tempfile::tempdir().unwrap();
         let store = open(home.path());
         if is_node {
-            store.mark_session_renewable().unwrap();
+            store.space().mark_session_renewable().unwrap();
         }
         fill(&store, 2000);
         drop(store);

@@ -42,7 +42,7 @@ fn reduction(store: &Store, label: &str) -> Reduction {
 }
 
 fn blob_path(store: &Store, name: Digest) -> std::path::PathBuf {
-    store.root().join(Store::relative_blob_path(name))
+    store.root().join(mesh_store::relative_blob_path(name))
 }
 
 fn overwrite(path: &Path, bytes: &[u8]) {
@@ -110,7 +110,7 @@ fn concurrent_trees_share_one_executable_twin() {
             let file = |name, executable| TreeEntry::File { name, executable };
             let entries = [("own", file(own, false)), ("program", file(program, true))];
             let tree = Tree::new(entries.map(|(name, entry)| (name.to_owned(), entry)).into());
-            store.put_tree_value(&tree.unwrap()).unwrap()
+            store.trees().put_tree_value(&tree.unwrap()).unwrap()
         };
         let trees = [0, 1, 2, 3].map(tree);
         let start = Barrier::new(trees.len());
@@ -118,12 +118,12 @@ fn concurrent_trees_share_one_executable_twin() {
             for tree in &trees {
                 scope.spawn(|| {
                     start.wait();
-                    store.tree_directory(*tree).unwrap();
+                    store.trees().tree_directory(*tree).unwrap();
                 });
             }
         });
         let inode = |tree: &ValueName| {
-            let directory = store.root().join(store.tree_directory(*tree).unwrap());
+            let directory = store.root().join(store.trees().tree_directory(*tree).unwrap());
             fs::metadata(directory.join("program")).unwrap().ino()
         };
         assert!(trees.iter().all(|tree| inode(tree) == inode(&trees[0])), "one twin for all");
@@ -213,12 +213,12 @@ fn damaged_twins_and_trees_are_created_again() {
     let root = home.path().join("store");
     let (tree, program, data) = {
         let store = open(&root);
-        let tree = store.put_tree(&from).unwrap();
-        store.tree_directory(tree).unwrap();
+        let tree = store.trees().put_tree(&from).unwrap();
+        store.trees().tree_directory(tree).unwrap();
         (tree, Digest::of(b"#!/bin/sh\n"), Digest::of(b"some data"))
     };
     let is_right = |store: &Store| {
-        let directory = store.root().join(store.tree_directory(tree).unwrap());
+        let directory = store.root().join(store.trees().tree_directory(tree).unwrap());
         fs::read(directory.join("tool")).unwrap() == b"#!/bin/sh\n"
             && fs::read(directory.join("data")).unwrap() == b"some data"
     };
@@ -234,14 +234,14 @@ fn damaged_twins_and_trees_are_created_again() {
     // Trees of an earlier process are checked again.
     damage_silently(&twin);
     assert!(is_right(&open(&root)));
-    damage_silently(&root.join(Store::relative_blob_path(data)));
+    damage_silently(&root.join(mesh_store::relative_blob_path(data)));
     let store = open(&root);
-    let directory = store.tree_directory(tree);
+    let directory = store.trees().tree_directory(tree);
     assert!(matches!(directory, Err(StoreError::Corrupt(name)) if name == data), "{directory:?}");
-    assert_eq!(store.put_tree(&from).unwrap(), tree);
+    assert_eq!(store.trees().put_tree(&from).unwrap(), tree);
     assert!(is_right(&store));
     // Another file in place of a link.
-    let link = root.join(store.tree_directory(tree).unwrap()).join("data");
+    let link = root.join(store.trees().tree_directory(tree).unwrap()).join("data");
     fs::remove_file(&link).unwrap();
     fs::write(&link, "same size").unwrap();
     assert!(is_right(&open(&root)));
@@ -257,13 +257,13 @@ fn equal_files_of_a_tree_are_different_files() {
     for name in ["one", "two", "below/three"] {
         fs::write(from.join(name), "the same").unwrap();
     }
-    let tree = store.put_tree(&from).unwrap();
-    let directory = store.root().join(store.tree_directory(tree).unwrap());
+    let tree = store.trees().put_tree(&from).unwrap();
+    let directory = store.root().join(store.trees().tree_directory(tree).unwrap());
     let inode = |name: &str| fs::metadata(directory.join(name)).unwrap().ino();
     let inodes = BTreeSet::from(["one", "two", "below/three"].map(inode));
     assert_eq!(inodes.len(), 3);
     let again = open(home.path());
-    assert!(again.tree_directory(tree).is_ok(), "copies are checked by their content");
+    assert!(again.trees().tree_directory(tree).is_ok(), "copies are checked by their content");
 }
 
 /// The kernel may have dropped cached data, and read it again from a damaged disk.
@@ -274,13 +274,13 @@ fn a_new_epoch_checks_everything_again() {
     let from = home.path().join("from");
     fs::create_dir(&from).unwrap();
     fs::write(from.join("data"), "some data").unwrap();
-    let tree = store.put_tree(&from).unwrap();
-    store.tree_directory(tree).unwrap();
+    let tree = store.trees().put_tree(&from).unwrap();
+    store.trees().tree_directory(tree).unwrap();
     damage_silently(&blob_path(&store, Digest::of(b"some data")));
     // A tree is checked once per epoch.
-    assert!(store.tree_directory(tree).is_ok());
+    assert!(store.trees().tree_directory(tree).is_ok());
     store.renew(SystemTime::now()).unwrap();
-    std::assert_matches!(store.tree_directory(tree), Err(StoreError::Corrupt(_)));
+    std::assert_matches!(store.trees().tree_directory(tree), Err(StoreError::Corrupt(_)));
 }
 
 /// Other users can reach the parent directory, but not the store.
@@ -311,7 +311,7 @@ fn a_store_is_closed_to_other_users() {
     }
     // User 1 is in none of root's groups.
     let reads = |user: u32| {
-        let blob = root.join(Store::relative_blob_path(Digest::of(b"private")));
+        let blob = root.join(mesh_store::relative_blob_path(Digest::of(b"private")));
         fs::set_permissions(home.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let user = user.to_string();
         let id = ["--reuid", &user, "--regid", &user, "--clear-groups", "cat"];
@@ -348,7 +348,7 @@ fn a_store_stays_within_its_quota() {
             File::open(blob_path(&store, *name)).unwrap().set_times(times).unwrap();
         }
         store.close().unwrap();
-        let stats = store.stats().unwrap();
+        let stats = store.health().stats().unwrap();
         assert!(stats.blob_bytes + stats.derived_bytes <= QUOTA, "round {round}: {stats:?}");
         let left = newest.iter().filter(|name| blob_path(&store, **name).exists()).count();
         assert_eq!(left, 25, "round {round}: the oldest go");
@@ -400,15 +400,15 @@ fn a_long_session_releases_objects_on_request() {
     let other = open(home.path());
     let all = GcOptions { quota_bytes: 0, dry_run: false };
     assert!(
-        !other.wait_for_space(Duration::from_secs(60)).unwrap(),
+        !other.space().wait_for_space(Duration::from_secs(60)).unwrap(),
         "no process has declared that it would"
     );
-    node.mark_session_renewable().unwrap();
-    assert_eq!(other.gc(&all).unwrap().removed, 0);
-    let before = node.space_requested_at();
+    node.space().mark_session_renewable().unwrap();
+    assert_eq!(other.space().gc(&all).unwrap().removed, 0);
+    let before = node.space().space_requested_at();
     std::thread::scope(|scope| {
-        let asked = scope.spawn(|| other.wait_for_space(Duration::from_secs(60)).unwrap());
-        while node.space_requested_at() == before {
+        let asked = scope.spawn(|| other.space().wait_for_space(Duration::from_secs(60)).unwrap());
+        while node.space().space_requested_at() == before {
             std::thread::yield_now();
         }
         let later = SystemTime::now() + Duration::from_secs(3600);
@@ -423,7 +423,7 @@ fn a_long_session_releases_objects_on_request() {
     let long_ago = SystemTime::now() - Duration::from_secs(100_000);
     let times = fs::FileTimes::new().set_accessed(long_ago);
     File::open(blob_path(&third, used)).unwrap().set_times(times).unwrap();
-    assert_eq!(third.gc(&all).unwrap().removed, 1);
+    assert_eq!(third.space().gc(&all).unwrap().removed, 1);
 }
 
 #[test]
@@ -435,15 +435,15 @@ fn verify_finds_damaged_objects() {
     overwrite(&blob_path(&store, names[3]), b"blob X");
     overwrite(&blob_path(&store, names[7]), b"");
     let mut seen = 0;
-    let mut report = store.verify(&mut |progress| seen = progress.checked).unwrap();
+    let mut report = store.health().verify(&mut |progress| seen = progress.checked).unwrap();
     report.corrupt.sort();
     let mut wanted = vec![names[3], names[7]];
     wanted.sort();
     assert_eq!(report.corrupt, wanted);
     assert_eq!(seen, report.checked);
-    assert_eq!(store.verify(&mut |_| {}).unwrap().corrupt, []);
-    assert_eq!(store.stats().unwrap().quarantined, 2);
-    assert_eq!(store.stats().unwrap().blobs, 18);
+    assert_eq!(store.health().verify(&mut |_| {}).unwrap().corrupt, []);
+    assert_eq!(store.health().stats().unwrap().quarantined, 2);
+    assert_eq!(store.health().stats().unwrap().blobs, 18);
 }
 
 /// A damaged object invalidates all materialised trees, but some are mounted in sandboxes.
@@ -454,8 +454,8 @@ fn mounted_trees_stay_valid_after_damage_to_an_object() {
     let from = home.path().join("from");
     fs::create_dir(&from).unwrap();
     fs::write(from.join("data"), "data").unwrap();
-    let name = store.put_tree(&from).unwrap();
-    let directory = store.root().join(store.tree_directory(name).unwrap());
+    let name = store.trees().put_tree(&from).unwrap();
+    let directory = store.root().join(store.trees().tree_directory(name).unwrap());
     // A mount keeps the directory open like this. It was created and last used long ago.
     let mounted = File::open(&directory).unwrap();
     let long_ago = SystemTime::UNIX_EPOCH;
@@ -472,9 +472,9 @@ fn mounted_trees_stay_valid_after_damage_to_an_object() {
     // A collection of another process removes nothing that an older session may use.
     let other = open(&home.path().join("store"));
     let all = GcOptions { quota_bytes: 0, dry_run: false };
-    assert_eq!(other.gc(&all).unwrap().leftovers, 0);
+    assert_eq!(other.space().gc(&all).unwrap().leftovers, 0);
     assert_eq!(fs::read(&through).unwrap(), b"data");
-    assert!(store.root().join(store.tree_directory(name).unwrap()).join("data").exists());
+    assert!(store.root().join(store.trees().tree_directory(name).unwrap()).join("data").exists());
 }
 
 #[test]
@@ -509,15 +509,18 @@ fn trees_keep_structure_modes_and_links() {
     fs::set_permissions(from.join("sub/tool"), fs::Permissions::from_mode(0o755)).unwrap();
     fs::write(from.join("data"), "data").unwrap();
     std::os::unix::fs::symlink("sub/tool", from.join("link")).unwrap();
-    let name = store.put_tree(&from).unwrap();
+    let name = store.trees().put_tree(&from).unwrap();
     let to = home.path().join("to");
-    store.export_tree(name, &to).unwrap();
-    assert_eq!(store.put_tree(&to).unwrap(), name);
-    let directory = store.root().join(store.tree_directory(name).unwrap());
+    store.trees().export_tree(name, &to).unwrap();
+    assert_eq!(store.trees().put_tree(&to).unwrap(), name);
+    let directory = store.root().join(store.trees().tree_directory(name).unwrap());
     assert_eq!(fs::read(directory.join("link")).unwrap(), b"#!/bin/sh\n");
     assert_eq!(fs::metadata(directory.join("data")).unwrap().permissions().mode() & 0o777, 0o444);
     assert!(directory.join("sub/empty").is_dir());
-    assert_eq!(store.tree_directory(name).unwrap(), store.tree_directory(name).unwrap());
+    assert_eq!(
+        store.trees().tree_directory(name).unwrap(),
+        store.trees().tree_directory(name).unwrap()
+    );
 }
 
 #[test]
@@ -528,8 +531,8 @@ fn everything_in_a_materialised_tree_has_the_time_of_objects() {
     fs::create_dir_all(from.join("sub/empty")).unwrap();
     fs::write(from.join("sub/data"), "data").unwrap();
     std::os::unix::fs::symlink("data", from.join("sub/link")).unwrap();
-    let name = store.put_tree(&from).unwrap();
-    let directory = store.root().join(store.tree_directory(name).unwrap());
+    let name = store.trees().put_tree(&from).unwrap();
+    let directory = store.root().join(store.trees().tree_directory(name).unwrap());
     let check = || {
         for path in ["", "sub", "sub/empty", "sub/data", "sub/link"] {
             let found = fs::symlink_metadata(directory.join(path)).unwrap();
@@ -543,7 +546,7 @@ fn everything_in_a_materialised_tree_has_the_time_of_objects() {
         let now = fs::FileTimes::new().set_modified(SystemTime::now());
         File::open(directory.join(path)).unwrap().set_times(now).unwrap();
     }
-    store.tree_directory(name).unwrap();
+    store.trees().tree_directory(name).unwrap();
     check();
 }
 
@@ -558,8 +561,8 @@ fn a_process_notices_changes_of_a_materialised_tree_that_it_has_verified() {
     for name in ["large", "sub/large"] {
         fs::write(from.join(name), [7; 100_000]).unwrap();
     }
-    let name = store.put_tree(&from).unwrap();
-    let directory = store.root().join(store.tree_directory(name).unwrap());
+    let name = store.trees().put_tree(&from).unwrap();
+    let directory = store.root().join(store.trees().tree_directory(name).unwrap());
     for damage in [
         "rm -f large",
         "rm -f sub/small",
@@ -569,8 +572,8 @@ fn a_process_notices_changes_of_a_materialised_tree_that_it_has_verified() {
     ] {
         let status = Command::new("sh").args(["-ec", damage]).current_dir(&directory).status();
         assert!(status.unwrap().success(), "{damage}");
-        store.tree_directory(name).unwrap();
-        assert_eq!(store.put_tree(&directory).unwrap(), name, "{damage}");
+        store.trees().tree_directory(name).unwrap();
+        assert_eq!(store.trees().put_tree(&directory).unwrap(), name, "{damage}");
     }
 }
 
@@ -583,9 +586,9 @@ fn a_verification_removes_a_damaged_tree_that_another_process_trusts() {
     for name in ["link", "small-copy"] {
         fs::write(from.join(name), "data").unwrap();
     }
-    let name = node.put_tree(&from).unwrap();
-    let file = || node.root().join(node.tree_directory(name).unwrap()).join("small-copy");
-    let removed = || other.verify(&mut |_| ()).unwrap().trees_removed;
+    let name = node.trees().put_tree(&from).unwrap();
+    let file = || node.root().join(node.trees().tree_directory(name).unwrap()).join("small-copy");
+    let removed = || other.health().verify(&mut |_| ()).unwrap().trees_removed;
     fs::set_permissions(file(), fs::Permissions::from_mode(0o644)).unwrap();
     assert_eq!(removed(), 0);
     fs::write(file(), "date").unwrap();
@@ -614,7 +617,7 @@ fn two_handles_of_one_store_share_their_records() {
     assert!(again.notice().is_none());
     assert!(again.find_reduction(first.thunk).unwrap().is_none());
     assert_eq!(*again.find_reduction(second.thunk).unwrap().unwrap(), second);
-    assert_eq!(again.clear_memo(false).unwrap(), 1);
+    assert_eq!(again.space().clear_memo(false).unwrap(), 1);
     assert_eq!(forgotten(&again), [true, false], "another member's result is still void");
     assert!(again.reduced_thunks().unwrap().is_empty());
     again.record(&first).unwrap();
@@ -642,8 +645,8 @@ fn collection_keeps_pinned_objects_and_those_in_use() {
     let other = open(home.path());
     assert!(other.contains(names[1]), "another process uses the second oldest");
     let options = GcOptions { quota_bytes: 5 << 16, dry_run: false };
-    let planned = store.gc(&GcOptions { dry_run: true, ..options.clone() }).unwrap();
-    let report = store.gc(&options).unwrap();
+    let planned = store.space().gc(&GcOptions { dry_run: true, ..options.clone() }).unwrap();
+    let report = store.space().gc(&options).unwrap();
     assert_eq!(planned, report);
     assert_eq!((report.removed, report.kept, report.held_bytes), (5, 5, 2 << 16));
     let left: Vec<usize> = (0..10).filter(|i| blob_path(&store, names[*i]).exists()).collect();
@@ -658,14 +661,14 @@ fn a_tree_is_incomplete_once_the_loss_of_an_entry_is_noticed_or_suspected() {
         let entry = store.put_bytes(b"entry").unwrap();
         let file = TreeEntry::File { name: ValueName(entry), executable: false };
         let tree = Tree::new(BTreeMap::from([("file".to_owned(), file)])).unwrap();
-        let tree = store.put_tree_value(&tree).unwrap();
-        assert!(store.contains_tree(tree));
+        let tree = store.trees().put_tree_value(&tree).unwrap();
+        assert!(store.closures().contains_tree(tree));
         std::fs::remove_file(blob_path(&store, entry)).unwrap();
         match is_noticed {
-            true => assert!(store.tree_directory(tree).unwrap_err().is_missing()),
-            false => store.doubt_verified(),
+            true => assert!(store.trees().tree_directory(tree).unwrap_err().is_missing()),
+            false => store.health().doubt_verified(),
         }
-        assert!(!store.contains_tree(tree), "{is_noticed}");
+        assert!(!store.closures().contains_tree(tree), "{is_noticed}");
     }
 }
 
@@ -676,16 +679,17 @@ fn renewing_a_session_releases_objects_used_two_renewals_ago() {
     let [old, used, entry] = [b"old", b"use", b"ent"].map(|bytes| store.put_bytes(bytes).unwrap());
     let file = TreeEntry::File { name: ValueName(entry), executable: false };
     let tree = Tree::new(BTreeMap::from([("file".to_owned(), file)])).unwrap();
-    let tree = store.put_tree_value(&tree).unwrap();
-    assert!(store.contains_tree(tree));
+    let tree = store.trees().put_tree_value(&tree).unwrap();
+    assert!(store.closures().contains_tree(tree));
     let began = SystemTime::now();
     let hours = |count: u64| began + Duration::from_secs(count * 3600);
-    let collected = || store.gc(&GcOptions { quota_bytes: 0, dry_run: true }).unwrap().removed;
+    let collected =
+        || store.space().gc(&GcOptions { quota_bytes: 0, dry_run: true }).unwrap().removed;
     store.renew(hours(1)).unwrap();
     assert_eq!(collected(), 0, "it was used a moment before");
-    assert!(store.contains(used) && store.contains_tree(tree));
+    assert!(store.contains(used) && store.closures().contains_tree(tree));
     store.renew(hours(2)).unwrap();
-    store.gc(&GcOptions { quota_bytes: 0, dry_run: false }).unwrap();
+    store.space().gc(&GcOptions { quota_bytes: 0, dry_run: false }).unwrap();
     let all = [old, used, tree.digest(), entry];
     assert_eq!(all.map(|name| blob_path(&store, name).exists()), [false, true, true, true]);
     // A clock that is set back removes no protection.
@@ -742,19 +746,19 @@ fn the_directories_of_trees_count_and_are_collected() {
     let home = tempfile::tempdir().unwrap();
     let store = Store::open(StoreOptions::new(home.path()).quota_bytes(QUOTA)).unwrap();
     let usage = || fs::read_to_string(home.path().join("usage")).unwrap().trim().parse::<u64>();
-    let empty = store.put_tree_value(&Tree::new(BTreeMap::new()).unwrap()).unwrap();
+    let empty = store.trees().put_tree_value(&Tree::new(BTreeMap::new()).unwrap()).unwrap();
     let entries = (0..10).map(|n| (n.to_string(), TreeEntry::Directory(empty)));
-    let tree = store.put_tree_value(&Tree::new(entries.collect()).unwrap()).unwrap();
-    store.gc(&GcOptions { quota_bytes: QUOTA, dry_run: false }).unwrap();
+    let tree = store.trees().put_tree_value(&Tree::new(entries.collect()).unwrap()).unwrap();
+    store.space().gc(&GcOptions { quota_bytes: QUOTA, dry_run: false }).unwrap();
     let before = usage().unwrap();
-    let path = home.path().join(store.tree_directory(tree).unwrap());
+    let path = home.path().join(store.trees().tree_directory(tree).unwrap());
     drop(store);
     assert_eq!(usage().unwrap() - before, 11 * 4096);
 
     let long_ago = SystemTime::now() - Duration::from_secs(100_000);
     File::open(&path).unwrap().set_times(fs::FileTimes::new().set_accessed(long_ago)).unwrap();
     let store = open(home.path());
-    assert_eq!(store.stats().unwrap().derived_bytes, 11 * 4096);
-    store.gc(&GcOptions { quota_bytes: before, dry_run: false }).unwrap();
+    assert_eq!(store.health().stats().unwrap().derived_bytes, 11 * 4096);
+    store.space().gc(&GcOptions { quota_bytes: before, dry_run: false }).unwrap();
     assert!(!path.exists(), "counting a tree is no use of it");
 }

@@ -55,7 +55,7 @@ fn topics_agree_with_a_scan_after_random_changes() {
         let (number, run) = (random.below(60), random.below(20));
         let thunk = names[number as usize];
         match random.below(200) {
-            0 => drop((store.clear_memo(false).unwrap(), model.clear())),
+            0 => drop((store.space().clear_memo(false).unwrap(), model.clear())),
             1..4 => store = open(home.path()),
             4..40 => drop((store.forget(thunk).unwrap(), model.remove(&number))),
             _ => {

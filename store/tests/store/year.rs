@@ -59,8 +59,10 @@ fn busy_process() {
             println!("\nconfirmed {number}");
         }
         match number % 60 {
-            7 => drop(store.gc(&GcOptions { quota_bytes: 1 << 20, dry_run: false }).unwrap()),
-            27 => drop(store.clear_memo(false).unwrap()),
+            7 => {
+                store.space().gc(&GcOptions { quota_bytes: 1 << 20, dry_run: false }).unwrap();
+            }
+            27 => drop(store.space().clear_memo(false).unwrap()),
             47 => (0..2000).for_each(|it| store.unpin(thunk(it).digest()).unwrap()),
             _ => {}
         }

@@ -102,6 +102,19 @@ fn a_colleague_reuses_a_result_unless_it_was_made_locally_or_its_builder_does_no
 }
 
 #[test]
+fn a_result_and_its_outputs_outlive_its_builder_and_its_worker() {
+    let (Some(mut members), workspaces) = (team(), [workspace(), workspace()]) else { return };
+    let script =
+        Script::new("mkdir d; echo kept > d/in; echo also > out", files([]), &["d", "out"]);
+    Client::start(members.home(0), workspaces[0].path(), &["--remote-only"]).said(&script);
+    members.take(WORKER).kill();
+    members.take(0).interrupt();
+    let colleague = Client::start(members.home(2), workspaces[1].path(), &[]);
+    let outputs = colleague.outputs(&colleague.cached(&script).unwrap());
+    assert_eq!(outputs, files([("d/", ""), ("d/in", "kept\n"), ("out", "also\n")]));
+}
+
+#[test]
 fn top_names_an_action_that_runs_here_and_then_its_failed_build() {
     let (members, workspace) = (TestMesh::on_loopback(1), workspace());
     let (user, client) = (members.home(0), Client::start(members.home(0), workspace.path(), &[]));

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use mesh_node::net::membership::Membership;
 use mesh_protocol::codec::Message as _;
-use mesh_store::record_store::{RecordLimits, RecordStore};
 use mesh_store::{Store, StoreOptions};
 use mesh_tests::{NodeProcess, Random};
 
@@ -17,14 +16,6 @@ use super::{copies_of, on_loopback};
 #[test]
 fn a_migration_that_is_killed_again_and_again_loses_no_copy() {
     const COUNT: u64 = 100;
-    const LIMITS: RecordLimits = RecordLimits {
-        records: 1000,
-        bytes: 1 << 24,
-        publisher_records: 1000,
-        publisher_bytes: 1 << 24,
-        key_publishers: 1,
-        record_bytes: 1 << 16,
-    };
     let (user, mut random) = (on_loopback(), Random::new());
     user.ok(["init"]);
     let builder = Membership::open(user.home()).unwrap().unwrap();
@@ -34,12 +25,16 @@ fn a_migration_that_is_killed_again_and_again_loses_no_copy() {
         if !ledger.exists() {
             assert!(made < 100 * COUNT, "only {interrupted} kills have met a migration");
             let stores = [Store::open(StoreOptions::new(&store)).unwrap()];
-            let mut file = RecordStore::open(&ledger, LIMITS, 0).unwrap();
+            let mut file = mesh_node::cache::migrate::MAGIC.to_vec();
             for number in made..made + COUNT {
                 let copy = results::attested(&builder, number, &stores).unwrap();
                 let (key, bytes) = (copy.reduction.thunk.digest().sha256, copy.encode().unwrap());
-                file.put(0, key, builder.own().0, copy.expires_s(), &bytes).unwrap();
+                let (expiry, length) =
+                    (copy.expires_s().to_le_bytes(), (bytes.len() as u32).to_le_bytes());
+                let entry = [&key[..], &builder.own().0, &expiry, &length, &bytes].concat();
+                file.extend(crc32fast::hash(&entry).to_le_bytes().into_iter().chain(entry));
             }
+            std::fs::write(&ledger, file).unwrap();
             made += COUNT;
         }
         let length = || log.metadata().unwrap().len();

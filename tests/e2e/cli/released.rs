@@ -167,11 +167,7 @@ fn check_node(version: &str) {
     let Some(network) = Network::new(1) else { return };
     let (desk, late) = (MeshHome::at(network.host(0)), MeshHome::at(network.host(0)));
     unpack(&desk, version);
-    let (records, copies) = match version {
-        "0.1.0" | "0.2.0" => (1, 0),
-        _ => (7, 2),
-    };
-    assert_eq!(mesh_node::records::open_kept(desk.home()).unwrap().size().0, records);
+    let copies = if version < "0.3.0" { 0 } else { 2 };
     let membership = Membership::open(desk.home()).unwrap().unwrap();
     assert!(membership.has_mesh_key());
     assert_eq!(

@@ -4,7 +4,6 @@ use std::fs;
 use std::path::Path;
 
 use mesh_protocol::name::ValueName;
-use mesh_store::Store;
 use mesh_tests::{Finished, MeshHome, TestMesh, finished, skip, wait_until};
 
 use crate::cache::wait_until_copied;
@@ -248,7 +247,7 @@ fn no_other_member_keeps_what_an_unknown_program_has_made_in_a_sandbox() {
         let printed = mesh_in(members.home(0), place.path(), &words.concat()).stdout;
         let result: serde_json::Value = serde_json::from_str(&printed).unwrap();
         let name: ValueName = result["stdout"].as_str().unwrap().parse().unwrap();
-        members.home(1).home().join("store").join(Store::relative_blob_path(name.digest()))
+        members.home(1).home().join("store").join(mesh_store::relative_blob_path(name.digest()))
     };
     let [undeclared, declared] = [&[][..], &["--repeatable"]].map(run);
     wait_until("the copy of the declared result", || declared.exists());

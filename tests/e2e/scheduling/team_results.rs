@@ -204,6 +204,18 @@ fn a_member_at_another_path_reuses_commands_that_do_not_depend_on_it() {
 }
 
 #[test]
+fn a_command_that_ran_without_a_node_is_reused_after_its_member_has_come_and_gone() {
+    let (mut members, files) = (TestMesh::on_loopback(2), [("in", "b\na\n")]);
+    members.take(0).interrupt();
+    assert!(!pair(&members, &files)[0].run("sort in > out").0);
+    members.start(0);
+    members.wait_until_all_connected();
+    members.take(0).interrupt();
+    let [_, robert] = pair(&members, &files);
+    assert_eq!((robert.run("sort in > out").0, &*robert.read("out")), (true, "a\nb\n"));
+}
+
+#[test]
 fn a_program_that_counts_processors_runs_again_where_there_are_fewer() {
     if std::thread::available_parallelism().unwrap().get() < 2 {
         return skip::missing("this machine has one processor");

@@ -1,11 +1,9 @@
 //! Finds import cycles and types with too many methods.
 //!
 //! A cycle is one among the modules that have the same parent, each with all that is below it. A module and its parent
-//! may use each other, but a name that the parent only imports belongs to the module that defines it. Tests and the
-//! adapters in `released.rs` do not count.
+//! may use each other, but a name that the parent only imports belongs to the module that defines it. Tests do not count.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{self, Display};
 
 use super::source::{expand, modules, tokens};
 
@@ -15,56 +13,22 @@ const METHODS_MAX: usize = 50;
 /// Maximum number of `use` declarations through which a name is followed. One may seem to import itself.
 const HOPS_MAX: usize = 8;
 
-const HEADER: &str = "\
-# Imports that are part of a cycle, and types with too many methods; see shape.rs. This list may only shrink:
-# MESH_TESTS_UPDATE=1 tests/run import_cycles
-";
-
 /// Segments from the root of a crate, of which the first is `crate`.
 type Path<'a> = Vec<&'a str>;
 
-/// The imports that are part of a cycle, and the large types with their numbers of methods.
-#[derive(Default)]
-pub(super) struct Faults(BTreeMap<String, Option<usize>>);
-
-impl Faults {
-    /// Reads what [`Display`] has written.
-    pub(super) fn parse(text: &str) -> Self {
-        let lines = text.lines().filter(|line| !line.starts_with('#'));
-        let faults = lines.map(|line| match line.split_once(" has methods: ") {
-            Some((name, count)) => (name.to_owned(), Some(count.parse().unwrap())),
-            None => (line.to_owned(), None),
-        });
-        Self(faults.collect())
-    }
-
-    /// Adds those of a crate. See [`modules`] for `sources`.
-    pub(super) fn add_crate(&mut self, name: &str, sources: &BTreeMap<String, String>) {
-        let modules = modules(sources);
-        let all = Crate::of(&modules);
-        let shown = |path: &[&str]| format!("{name}: {}", path[1..].join("::"));
-        for (from, to) in on_cycles(&all.imports()) {
-            self.0.insert(format!("{} imports {}", shown(from), to[to.len() - 1]), None);
-        }
-        let large = all.methods().into_iter().filter(|(_, count)| *count > METHODS_MAX);
-        self.0.extend(large.map(|(path, count)| (shown(&path), Some(count))));
-    }
-
-    /// Returns the lines of those that the others lack, or have in a smaller size.
-    pub(super) fn beyond(&self, others: &Self) -> Vec<String> {
-        self.0.iter().filter(|(name, size)| Some(*size) > others.0.get(*name)).map(line).collect()
-    }
-}
-
-impl Display for Faults {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(HEADER)?;
-        self.0.iter().try_for_each(|fault| writeln!(f, "{}", line(fault)))
-    }
-}
-
-fn line((name, methods): (&String, &Option<usize>)) -> String {
-    methods.map_or_else(|| name.clone(), |count| format!("{name} has methods: {count}"))
+/// Returns the imports of a crate that are part of a cycle, and its large types. See [`modules`] for `sources`.
+pub(super) fn faults(name: &str, sources: &BTreeMap<String, String>) -> Vec<String> {
+    let modules = modules(sources);
+    let all = Crate::of(&modules);
+    let (imports, shown) =
+        (all.imports(), |path: &[&str]| format!("{name}: {}", path[1..].join("::")));
+    let cycles = on_cycles(&imports)
+        .into_iter()
+        .map(|(from, to)| format!("{} imports {}", shown(from), to[to.len() - 1]));
+    let large = all.methods().into_iter().filter(|(_, count)| *count > METHODS_MAX);
+    cycles
+        .chain(large.map(|(path, count)| format!("{} has methods: {count}", shown(&path))))
+        .collect()
 }
 
 /// The modules of a crate that are files.
@@ -153,10 +117,6 @@ impl<'a> Crate<'a> {
         Self(modules.collect())
     }
 
-    fn counted(&self) -> impl Iterator<Item = (&Path<'a>, &Module<'a>)> {
-        self.0.iter().filter(|(path, _)| !path.contains(&"released"))
-    }
-
     /// Follows a path through `use` declarations. Returns it with the length of the part that is a module.
     fn resolve(&self, path: &Path<'a>) -> (Path<'a>, usize) {
         let known = |path: &[&'a str]| {
@@ -188,7 +148,7 @@ impl<'a> Crate<'a> {
     /// Returns for each module those with the same parent that it uses.
     fn imports(&self) -> BTreeMap<Path<'a>, BTreeSet<Path<'a>>> {
         let mut imports: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-        for (from, module) in self.counted() {
+        for (from, module) in self.0.iter() {
             for (to, length) in module.paths.iter().map(|path| self.resolve(path)) {
                 if let Some(fork) = from.iter().zip(&to[..length]).position(|(a, b)| a != b) {
                     imports.entry(from[..=fork].to_vec()).or_default().insert(to[..=fork].to_vec());
@@ -201,7 +161,7 @@ impl<'a> Crate<'a> {
     /// Returns the number of methods of each type.
     fn methods(&self) -> BTreeMap<Path<'a>, usize> {
         let mut methods = BTreeMap::new();
-        for (name, count) in self.counted().flat_map(|(_, module)| &module.blocks) {
+        for (name, count) in self.0.values().flat_map(|module| &module.blocks) {
             *methods.entry(self.resolve(name).0).or_default() += count;
         }
         methods
@@ -222,33 +182,29 @@ fn on_cycles<T: Ord>(graph: &BTreeMap<T, BTreeSet<T>>) -> Vec<(&T, &T)> {
 }
 
 /// Returns the faults of a small crate, in which `low/a.rs` has this text.
-fn sample(text: &str) -> Faults {
+fn sample(text: &str) -> Vec<String> {
     let files = [
         ("lib", "mod high; mod low; pub use high::High as Top;"),
         ("high", "use crate::low::b::B; pub struct High;"),
         ("low/mod", "mod a; mod b; pub use self::b::*; use a::A; struct Own;"),
         ("low/a", text),
         ("low/b", "use super::a::A; pub struct B; impl B { fn new() {} }"),
-        ("low/released", "impl super::B { fn old() {} }"),
         ("low/tests/more", "use crate::Top;"),
     ];
-    let mut faults = Faults::default();
-    faults.add_crate("x", &files.map(|(file, text)| (file.to_owned(), text.to_owned())).into());
-    faults
+    faults("x", &files.map(|(file, text)| (file.to_owned(), text.to_owned())).into())
 }
 
 #[test]
 fn a_cycle_is_found_in_each_spelling_and_at_each_level() {
-    let found = |text| sample(text).beyond(&Faults::default());
-    assert_eq!(found("use super::Own; use std::fmt; use time::time;"), [""; 0]);
+    assert_eq!(sample("use super::Own; use std::fmt; use time::time;"), [""; 0]);
     for text in ["use super::b::B;", "use super::B;", "use crate::low; fn f() { low::b::g() }"] {
-        assert_eq!(found(text), ["x: low::a imports b", "x: low::b imports a"], "{text}");
+        assert_eq!(sample(text), ["x: low::a imports b", "x: low::b imports a"], "{text}");
     }
-    assert_eq!(found("use crate::Top;"), ["x: high imports low", "x: low imports high"]);
+    assert_eq!(sample("use crate::Top;"), ["x: high imports low", "x: low imports high"]);
 }
 
 #[test]
-fn the_methods_of_a_type_add_up_over_its_files_and_may_not_grow() {
+fn the_methods_of_a_type_add_up_over_its_files() {
     let with = |count| {
         let methods = "fn f(g: fn(), h: impl Fn()) { fn inner() {} }".repeat(count);
         sample(&format!(
@@ -256,10 +212,7 @@ fn the_methods_of_a_type_add_up_over_its_files_and_may_not_grow() {
              impl Drop for C {{ fn drop() {{}} }} struct B; impl B {{ fn other() {{}} }}"
         ))
     };
-    assert_eq!(with(49).beyond(&with(0)), [""; 0]);
-    assert_eq!(with(50).beyond(&with(0)), ["x: low::b::B has methods: 51"]);
-    let known = Faults::parse(&with(59).to_string());
-    assert_eq!(with(59).beyond(&known), [""; 0]);
-    assert_eq!(with(60).beyond(&known), ["x: low::b::B has methods: 61"]);
-    assert_eq!(known.beyond(&with(58)), ["x: low::b::B has methods: 60"]);
+    let cycle = with(0).len();
+    assert_eq!(with(49)[cycle..], [""; 0]);
+    assert_eq!(with(50)[cycle..], ["x: low::b::B has methods: 51"]);
 }

@@ -67,7 +67,7 @@ impl StoreFiles {
 
     fn origin_of(&self, path: &Path) -> Option<ValueName> {
         self.mapped_root.as_ref().filter(|root| path.starts_with(root))?;
-        self.store.origin(self.store.hash_file(path).ok()?.name.digest()).map(ValueName)
+        self.store.runs().origin(self.store.hash_file(path).ok()?.name.digest()).map(ValueName)
     }
 
     /// Records the content of a file with this metadata, without reading it. The caller has just

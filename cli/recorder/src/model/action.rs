@@ -110,7 +110,7 @@ pub(crate) fn with_directories(
     if let Some(tree) = tree.filter(|_| below.is_empty()) {
         return Ok(tree);
     }
-    let old = tree.map(|it| store.read_tree(it)).transpose()?;
+    let old = tree.map(|it| store.trees().read_tree(it)).transpose()?;
     let mut new = Entries::new();
     for (name, rests) in below {
         let inner = match old.as_ref().and_then(|it| it.get(name)) {
@@ -133,7 +133,7 @@ pub(crate) fn with_entries(
         old.iter().flat_map(|it| it.entries()).map(|(name, it)| (name.to_owned(), it.clone()));
     let modes = old.map_or_default(|it| it.modes().clone());
     let tree = Tree::with_modes(kept.chain(new).collect(), modes);
-    Ok(store.put_tree_value(&tree.map_err(|it| BuildError::new(ErrorKind::Data, it))?)?)
+    Ok(store.trees().put_tree_value(&tree.map_err(|it| BuildError::new(ErrorKind::Data, it))?)?)
 }
 
 /// Something that an action has left at or below the path of an output.
@@ -182,7 +182,7 @@ impl ActionEnd {
             TreeEntry::File { name, executable } => ActionOutput::File(name.digest(), *executable),
             TreeEntry::Symlink(text) => ActionOutput::Link(text.clone()),
             TreeEntry::Directory(tree) => {
-                for (name, inner) in store.read_tree(*tree)?.entries() {
+                for (name, inner) in store.trees().read_tree(*tree)?.entries() {
                     self.add(store, [path, name].join("/").trim_start_matches('/'), inner)?;
                 }
                 ActionOutput::Directory

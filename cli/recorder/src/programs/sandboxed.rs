@@ -108,7 +108,7 @@ fn files_of(store: &Store, thunk: &Thunk) -> Result<Vec<(PathBuf, bool)>, Uncach
         }
     }
     while let Some((path, tree)) = trees.pop() {
-        for (name, entry) in store.read_tree(tree).map_err(failed)?.entries() {
+        for (name, entry) in store.trees().read_tree(tree).map_err(failed)?.entries() {
             match entry {
                 TreeEntry::Directory(inner) => trees.push((path.join(name), *inner)),
                 TreeEntry::File { executable, .. } => files.push((path.join(name), *executable)),

@@ -94,6 +94,7 @@ pub(super) fn put_files(
         .map(|(file, name)| (file, TreeEntry::File { name, executable }))
         .collect();
     store
+        .trees()
         .put_tree_value(&Tree::new(entries).map_err(OnlyHere::of_error)?)
         .map_err(OnlyHere::of_error)
 }

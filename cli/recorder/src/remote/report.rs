@@ -19,7 +19,7 @@ impl Report {
         let OutputObject::Tree(result) = output else {
             return Err(OnlyHere::NoReport);
         };
-        let result = store.read_tree(*result).map_err(OnlyHere::of_error)?;
+        let result = store.trees().read_tree(*result).map_err(OnlyHere::of_error)?;
         let Some(TreeEntry::File { name, .. }) = result.get(REPORT) else {
             return Err(OnlyHere::NoReport);
         };

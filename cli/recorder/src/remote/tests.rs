@@ -120,7 +120,7 @@ impl Bench {
         let entry = TreeEntry::File { name, executable: false };
         let tree = Tree::new([(REPORT.to_owned(), entry)].into()).unwrap();
         let empty = ValueName(self.store.put_bytes(b"").unwrap());
-        let report = OutputObject::Tree(self.store.put_tree_value(&tree).unwrap());
+        let report = OutputObject::Tree(self.store.trees().put_tree_value(&tree).unwrap());
         self.recorder
             .adopt(&self.command, &RemoteResult { report, streams: [empty; 2] }, false)
             .unwrap()

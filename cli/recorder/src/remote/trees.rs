@@ -40,7 +40,7 @@ impl Trees {
     ) -> Result<Self, BuildError> {
         let image =
             action.image.as_ref().map(|it| with_directories(store, Some(it.root), vec!["tmp"]));
-        let image = image.transpose()?.map(|it| store.read_tree(it)).transpose()?;
+        let image = image.transpose()?.map(|it| store.trees().read_tree(it)).transpose()?;
         let inputs = (ACTION_ROOT[1..].to_owned(), TreeEntry::Directory(action.first_tree(store)?));
         let root = with_entries(store, image.as_ref(), [inputs].into())?;
         let (store, has_image) = (store.clone(), image.is_some());
@@ -72,7 +72,7 @@ impl Trees {
         }
         let tree = match self.at(place)? {
             Some((TreeEntry::Directory(name), _)) => {
-                Some(Arc::new(self.store.read_tree(name).map_err(OnlyHere::of_error)?))
+                Some(Arc::new(self.store.trees().read_tree(name).map_err(OnlyHere::of_error)?))
             }
             _ => None,
         };

@@ -83,14 +83,14 @@ impl Maker {
             let words = command.words.clone();
             let maker = Self { words, directory: command.directory.clone(), source, key, shared };
             let maker = store.put_bytes(&codec::encode(MAKER, &maker).map_err(internal)?)?;
-            made.for_each(|file| store.set_maker(file, maker));
+            made.for_each(|file| store.runs().set_maker(file, maker));
         }
         Ok(())
     }
 
     /// Returns the last watched command that has made a file, whose path has no links.
     pub(crate) fn of(store: &Store, file: &Path) -> Option<Self> {
-        read_object(store, MAKER, store.maker(file)?)
+        read_object(store, MAKER, store.runs().maker(file)?)
     }
 
     /// Compares its results with each other, and with a file that it has made.

@@ -61,7 +61,7 @@ impl Manifests {
         let holds =
             |it: &Manifest, is_whole| it.holds(store) && is_alike(it, is_whole) == Some(true);
         self.all(store, keys.whole).find(|it| holds(it, true)).or_else(|| {
-            let names = store.results(keys.bare).into_iter();
+            let names = store.runs().results(keys.bare).into_iter();
             let mut found =
                 names.filter_map(|it| read_manifest(store, it)).find(|it| holds(it, false))?;
             self.add(store, keys.whole, &mut found).ok().map(|()| found)
@@ -86,7 +86,7 @@ impl Manifests {
 
     /// Returns the earlier results of a command, the latest first.
     pub(crate) fn all(&self, store: &Store, command: Digest) -> impl Iterator<Item = Manifest> {
-        let names = Some(store.results(command)).filter(|names| !names.is_empty());
+        let names = Some(store.runs().results(command)).filter(|names| !names.is_empty());
         let names = names.unwrap_or_else(|| super::migrate::manifests_of(&self.home, command));
         names.into_iter().filter_map(|name| read_manifest(store, name))
     }
@@ -109,7 +109,7 @@ impl Manifests {
     ) -> Result<(), BuildError> {
         let mut bytes = encode_manifest(manifest)?;
         let length = bytes.len() as u64;
-        for name in store.results(command).into_iter().filter(|name| name.length == length) {
+        for name in store.runs().results(command).into_iter().filter(|name| name.length == length) {
             let Some(Manifest { usage, .. }) = read_manifest(store, name) else { continue };
             let with_that_usage = encode_manifest(&Manifest { usage, ..manifest.clone() })?;
             if Digest::of(&with_that_usage) == name {
@@ -122,9 +122,9 @@ impl Manifests {
         if let Some((bare, _)) = manifest.environment()
             && are_reads_seen(&manifest.observed.facts)
         {
-            store.add_result(bare, name)?;
+            store.runs().add_result(bare, name)?;
         }
-        Ok(store.add_result(command, name)?)
+        Ok(store.runs().add_result(command, name)?)
     }
 
     /// Notes a thunk as which a command has run on another member.
@@ -133,12 +133,12 @@ impl Manifests {
         command: Digest,
         thunk: ThunkName,
     ) -> Result<(), BuildError> {
-        Ok(store.add_result(key_of("thunks", command), thunk.digest())?)
+        Ok(store.runs().add_result(key_of("thunks", command), thunk.digest())?)
     }
 
     /// Returns the latest of those thunks.
     pub(crate) fn thunks(store: &Store, command: Digest) -> Vec<ThunkName> {
-        store.results(key_of("thunks", command)).into_iter().map(ThunkName).collect()
+        store.runs().results(key_of("thunks", command)).into_iter().map(ThunkName).collect()
     }
 
     /// Removes the results of a command, once for each time at which the team has withdrawn them.
@@ -150,9 +150,9 @@ impl Manifests {
     ) -> Result<(), BuildError> {
         let Some(at_s) = at_s else { return Ok(()) };
         let (key, time) = (key_of("withdrawn", command), store.put_bytes(&at_s.to_le_bytes())?);
-        if store.results(key) != [time] {
+        if store.runs().results(key) != [time] {
             self.forget(store, command)?;
-            store.set_results(key, &[time])?;
+            store.runs().set_results(key, &[time])?;
         }
         Ok(())
     }
@@ -164,7 +164,7 @@ impl Manifests {
         (command, trust): (Digest, Digest),
         manifest: &mut Manifest,
     ) -> Result<(), BuildError> {
-        store.set_results(key_of("adopted", command), &[store.put_bytes(&trust.sha256)?])?;
+        store.runs().set_results(key_of("adopted", command), &[store.put_bytes(&trust.sha256)?])?;
         self.add(store, command, manifest)
     }
 
@@ -177,9 +177,9 @@ impl Manifests {
         trust: impl Fn() -> Digest,
     ) -> Result<(), BuildError> {
         let key = key_of("adopted", command);
-        if store.results(key).iter().any(|known| *known != Digest::of(&trust().sha256)) {
+        if store.runs().results(key).iter().any(|known| *known != Digest::of(&trust().sha256)) {
             self.forget(store, command)?;
-            store.set_results(key, &[])?;
+            store.runs().set_results(key, &[])?;
         }
         Ok(())
     }
@@ -193,7 +193,7 @@ impl Manifests {
         let bare = all.iter().find_map(Manifest::environment).map(|(bare, _)| bare);
         for key in bare.into_iter().chain([command]) {
             // The empty object is no manifest. It hides a list that is not migrated.
-            store.set_results(key, &[store.put_bytes(&[])?])?;
+            store.runs().set_results(key, &[store.put_bytes(&[])?])?;
         }
         Ok(all.len())
     }

@@ -119,7 +119,7 @@ impl ActionCache {
             exchange.fetch(&result, &missing).then_some(())?;
             // It then outlasts its publisher. After a failure, the next look-up asks again.
             let bytes = store.read(result.object, RESULT.bytes_max).ok()?;
-            let _ = self.team.record(adopted, TAG, &bytes, Reduction::PRIVATE);
+            let _ = self.team.record(adopted, TAG, &bytes, (None, Reduction::PRIVATE));
             Some((end, Some(result.member)))
         })
     }
@@ -161,10 +161,18 @@ impl ActionCache {
         let run = Run { image: action.image.clone(), part, end: end.clone() };
         let bytes = codec::encode(RESULT, &run).map_err(Unshareable::of_error)?;
         let added = match self.is_local {
-            true => {
-                self.team.record(private_name_of(action.digest), TAG, &bytes, Reduction::PRIVATE)
-            }
-            false => self.team.publish(name_of(action.digest), TAG, &bytes),
+            true => self.team.record(
+                private_name_of(action.digest),
+                TAG,
+                &bytes,
+                (None, Reduction::PRIVATE),
+            ),
+            false => self.team.publish(
+                name_of(action.digest),
+                TAG,
+                &bytes,
+                Some((end.objects().collect(), end.usage)),
+            ),
         };
         added.map_err(Unshareable::of_error)
     }

@@ -216,6 +216,7 @@ impl<'a> SharedCommand<'a> {
         if changes.values().any(Change::has_own_time) {
             part.depend_on(HostDependency::Machine, Evidence::SetTime);
         }
+        let outputs = contents(&changes).map(|(_, it)| it).chain(streams).collect();
         let changes = changes.into_iter().map(|(path, change)| (self.places.encode(&path), change));
         let (identity, input_end) = (Identity::of(&self.places), manifest.input_end);
         let programs = observed.facts.iter().filter_map(|fact| match fact {
@@ -226,7 +227,9 @@ impl<'a> SharedCommand<'a> {
         let changes = changes.collect();
         let run = SharedRun { identity, part, changes, streams, input_end, programs, is_probed };
         let bytes = codec::encode(RESULT, &run).map_err(Unshareable::of_error)?;
-        self.team.publish(self.name, TAG, &bytes).map_err(Unshareable::of_error)
+        self.team
+            .publish(self.name, TAG, &bytes, Some((outputs, manifest.usage)))
+            .map_err(Unshareable::of_error)
     }
 }
 

@@ -10,9 +10,9 @@ use mesh_store::{Store, StoreError};
 /// A result of another member, which is in the store.
 #[derive(Clone, Debug)]
 pub struct Published {
-    /// Its publisher.
-    pub peer: PeerId,
-    /// Name of the publisher.
+    /// Members that may have the outputs that it names.
+    pub holders: Vec<PeerId>,
+    /// Name of its builder.
     pub member: String,
     /// The result.
     pub object: Digest,
@@ -26,8 +26,8 @@ pub trait Exchange: Debug + Send + Sync {
     /// Fetches objects that a result names. Returns false if some did not arrive.
     fn fetch(&self, result: &Published, objects: &[Digest]) -> bool;
 
-    /// Publishes the reduction with this name. With `is_urgent`, waits until other members have a copy.
-    fn announce(&self, name: ThunkName, is_urgent: bool);
+    /// Shares the reduction with this name.
+    fn announce(&self, store: &Store, name: ThunkName);
 
     /// Withdraws what has these marks, here and from the other members.
     fn withdraw(&self, store: &Store, marks: &[RunMark]) -> Result<(), StoreError> {

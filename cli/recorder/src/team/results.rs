@@ -1,6 +1,6 @@
 //! Names, finds and publishes the results of a team.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
@@ -11,8 +11,10 @@ use mesh_protocol::codec::{self, Format};
 use mesh_protocol::disclosure::{LOCATING_VARIABLES, Rule, TeamRule};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
+use mesh_protocol::records::copies::is_worth_copying;
 use mesh_protocol::records::name_of_results;
 use mesh_protocol::thunk::{OutputObject, Reduction, Usage};
+use mesh_protocol::tree::{Tree, TreeEntry};
 use mesh_protocol::wire::copies::RunMark;
 use mesh_store::{BuildError, Store};
 use parking_lot::Mutex;
@@ -28,6 +30,9 @@ use crate::trust::sharing::Sharing;
 /// Encoding of a shared key. Its version rises with any change of what is published, or of the rules for host dependencies.
 const KEY: Format = Format { magic: *b"\x89MTEAM\0\x01", bytes_max: 64 << 20 };
 
+/// Tag of the tree with the outputs of the latest run.
+const OUTPUTS: &str = "outputs";
+
 /// The other members of a project.
 #[derive(Debug)]
 pub struct Team {
@@ -37,6 +42,8 @@ pub struct Team {
     pub(super) rule: Arc<Rule>,
     pub(super) sharing: Sharing,
     pub(super) exchange: Box<dyn Exchange>,
+    /// False if the user has released private files, which must not reach members that have no use for them.
+    copies_outputs: bool,
     pub(super) effort: Mutex<Effort>,
     /// Reasons why the results of others did not apply, by shared key, until the command has run.
     pub(super) refusals: Mutex<BTreeMap<ThunkName, Unshared>>,
@@ -63,6 +70,7 @@ impl Team {
             rule: Arc::clone(rule),
             sharing: Sharing::new(store, &team.root, shared, Arc::clone(rule)).for_results(),
             exchange,
+            copies_outputs: shared.is_empty(),
             effort: Mutex::default(),
             refusals: Mutex::default(),
         }
@@ -130,28 +138,44 @@ impl Team {
         let withdrawn_s = self.withdrawn_at(name)?;
         let known =
             self.store.find_recorded(name)?.filter(|it| Some(it.finished_at_s) > withdrawn_s);
-        Ok(known.iter().flat_map(|it| it.outputs.values()).map(|it| it.object().digest()).collect())
+        let all =
+            known.iter().flat_map(|it| &it.outputs).filter(|(tag, _)| tag.as_str() != OUTPUTS);
+        Ok(all.map(|(_, it)| it.object().digest()).collect())
     }
 
-    /// Makes a result the latest that this member publishes under a name. Its tag begins with `kind`.
+    /// Makes a result the latest that this member shares under a name. Its tag begins with `kind`. The members that keep
+    /// it also keep the outputs of its run, unless these are cheaper to make again.
     pub(super) fn publish(
         &self,
         name: ThunkName,
         kind: &str,
         result: &[u8],
+        run: Option<(BTreeSet<Digest>, Usage)>,
     ) -> Result<(), BuildError> {
-        self.record(name, kind, result, Reduction::LOCAL)?;
-        self.exchange.announce(name, kind == mesh_protocol::records::KEPT_RESULT);
+        let is_copied = |(outputs, usage): &(BTreeSet<Digest>, Usage)| {
+            let bytes = outputs.iter().fold(0, |sum, it| it.length.saturating_add(sum));
+            self.copies_outputs && is_worth_copying(*usage, bytes)
+        };
+        let tree = run.filter(is_copied).and_then(|(outputs, _)| {
+            let file =
+                |it: Digest| (it.hex(), TreeEntry::File { name: ValueName(it), executable: false });
+            self.store
+                .trees()
+                .put_tree_value(&Tree::new(outputs.into_iter().map(file).collect()).ok()?)
+                .ok()
+        });
+        self.record(name, kind, result, (tree, Reduction::LOCAL))?;
+        self.exchange.announce(&self.store, name);
         Ok(())
     }
 
-    /// Makes a result the latest in the memo under a name.
+    /// Makes a result the latest in the memo under a name, with the tree of its outputs.
     pub(super) fn record(
         &self,
         name: ThunkName,
         kind: &str,
         result: &[u8],
-        executor: &str,
+        (tree, executor): (Option<ValueName>, &str),
     ) -> Result<(), BuildError> {
         let (latest, empty) = (self.store.put_bytes(result)?, self.store.put_bytes(&[])?);
         let earlier = self.recorded(name)?.into_iter();
@@ -161,7 +185,8 @@ impl Team {
             let output = OutputObject::File { name: ValueName(object), executable: false };
             Some((format!("{kind}{rank}").parse().ok()?, output))
         });
-        self.store.own_results_of(name, &self.root);
+        let outputs = outputs.chain(OUTPUTS.parse().ok().zip(tree.map(OutputObject::Tree)));
+        self.store.steps().own_results_of(name, &self.root);
         // It is later than a known withdrawal, whatever the clocks say.
         let earliest_s = self.withdrawn_at(name)?.map_or(0, |at_s| at_s + 1);
         self.store.record(&Reduction {

@@ -20,8 +20,12 @@ struct SameStore(Store);
 impl Exchange for SameStore {
     fn find(&self, name: ThunkName) -> Vec<Published> {
         let outputs = self.0.find_recorded(name).unwrap().into_iter().flat_map(|it| it.outputs);
-        let published =
-            |object| Published { peer: PeerId([1; 32]), member: "alice".to_owned(), object };
+        let outputs = outputs.filter(|(tag, _)| tag.as_str() != "outputs");
+        let published = |object| Published {
+            holders: vec![PeerId([1; 32])],
+            member: "alice".to_owned(),
+            object,
+        };
         outputs.map(|(_, output)| published(output.object().digest())).collect()
     }
 
@@ -29,7 +33,7 @@ impl Exchange for SameStore {
         objects.iter().all(|object| self.0.contains(*object))
     }
 
-    fn announce(&self, _: ThunkName, _: bool) {}
+    fn announce(&self, _: &Store, _: ThunkName) {}
 }
 
 /// Runs a line of the shell in one of the copies.

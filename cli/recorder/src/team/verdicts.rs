@@ -6,7 +6,6 @@ use std::time::Duration;
 use mesh_protocol::codec::{self, Format};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
-use mesh_protocol::records::KEPT_RESULT;
 use mesh_store::BuildError;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +21,9 @@ use crate::model::text::printable;
 use crate::model::unshared::{Difference, Refusal, Unshareable, Unshared};
 use crate::replay::inputs::{ChangedInput, InputChecker, Inputs};
 use crate::replay::outlines::Outlines;
+
+/// Beginning of the tags of such results, and a part of their names.
+const TAG: &str = "verdicts-";
 
 const VERDICTS: Format =
     Format { magic: *b"\x89MVERDS\x02", bytes_max: limits::SHARED_RESULT_BYTES };
@@ -103,12 +105,12 @@ fn id_of(places: &Places, name: &str, source: &str) -> Digest {
 impl Team {
     /// Returns the shared key of the suite that a command lists, or the reason why it has none.
     pub fn suite_key(&self, listing: &RecordedCommand) -> Result<ThunkName, Unshareable> {
-        Ok(self.name(listing, KEPT_RESULT)?.1)
+        Ok(self.name(listing, TAG)?.1)
     }
 
     /// Looks up the verdicts for the suite that a command lists.
     pub fn verdicts(&self, listing: &RecordedCommand) -> Option<TeamVerdicts<'_>> {
-        let (places, name) = self.name(listing, KEPT_RESULT).ok()?;
+        let (places, name) = self.name(listing, TAG).ok()?;
         // A dishonest member cannot fill the memory with many results of the largest size.
         let mut bytes = 0;
         let found = self.find(name).into_iter().take_while(|it| {
@@ -133,7 +135,7 @@ impl Team {
         listing: &RecordedCommand,
         verdicts: impl Iterator<Item = OwnVerdict<'a>>,
     ) -> Result<(), BuildError> {
-        let Ok((places, name)) = self.name(listing, KEPT_RESULT) else { return Ok(()) };
+        let Ok((places, name)) = self.name(listing, TAG) else { return Ok(()) };
         let context = Context { team: self, places: &places, is_test: true };
         let (mut parts, mut positions) = (Vec::new(), BTreeMap::new());
         let mut position_of = |object: Digest| {
@@ -164,10 +166,7 @@ impl Team {
         let is_empty = tests.is_empty();
         let snapshot =
             codec::encode(VERDICTS, &Snapshot { identity: Identity::of(&places), parts, tests });
-        snapshot
-            .ok()
-            .filter(|_| !is_empty)
-            .map_or(Ok(()), |it| self.publish(name, KEPT_RESULT, &it))
+        snapshot.ok().filter(|_| !is_empty).map_or(Ok(()), |it| self.publish(name, TAG, &it, None))
     }
 }
 

@@ -71,7 +71,7 @@ fn add_inputs(
     let mut entry = TreeEntry::Directory(root);
     for name in path.split('/').filter(|it| !it.is_empty()) {
         let TreeEntry::Directory(tree) = entry else { return Ok(()) };
-        let Some(inner) = store.read_tree(tree)?.get(name).cloned() else { return Ok(()) };
+        let Some(inner) = store.trees().read_tree(tree)?.get(name).cloned() else { return Ok(()) };
         entry = inner;
     }
     end.add(store, path, &entry)
@@ -107,7 +107,9 @@ impl NameSearch {
             let is_free = sharing.is_free_object(mark_of(&self.workspace, outer, inner));
             is_free.ok_or_else(|| OnlyHere::of_text(&refusal()))
         };
-        for (inner, entry) in self.store.read_tree(tree).map_err(OnlyHere::of_error)?.entries() {
+        for (inner, entry) in
+            self.store.trees().read_tree(tree).map_err(OnlyHere::of_error)?.entries()
+        {
             check_pair(name, inner)?;
             match entry {
                 TreeEntry::File { .. } => {}

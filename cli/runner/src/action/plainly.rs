@@ -49,7 +49,7 @@ pub(super) async fn run(store: &Store, action: &Action) -> Result<ActionEnd, Bui
     let directory = mesh_store::files::private_temporary("mesh-action-").tempdir();
     let copy = Copy(directory.map_err(failed())?);
     let (root, tree) = (copy.0.path().join("root"), action.first_tree(store)?);
-    store.export_tree(tree, &root)?;
+    store.trees().export_tree(tree, &root)?;
     let paths = ["stdout", "stderr"].map(|name| copy.0.path().join(name));
     let begin = Instant::now();
     let code = match wait(action, &root, &paths).await {
@@ -69,7 +69,7 @@ pub(super) async fn run(store: &Store, action: &Action) -> Result<ActionEnd, Bui
         let path = root.join(output);
         let Ok(found) = path.symlink_metadata() else { continue };
         let entry = if found.is_dir() {
-            TreeEntry::Directory(store.put_tree(&path)?)
+            TreeEntry::Directory(store.trees().put_tree(&path)?)
         } else if found.is_file() {
             TreeEntry::File {
                 name: ValueName(put(&path)?),

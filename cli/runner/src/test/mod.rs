@@ -15,6 +15,7 @@ mod error;
 mod failures;
 mod history;
 mod kind;
+mod migrate;
 mod options;
 mod output;
 mod piece;

@@ -12,13 +12,14 @@ use mesh_recorder::{
     InputChecker, Inputs, RecordOptions, RecordedCommand, Role, RunDate, Unshared,
     VariableFingerprints,
 };
-use mesh_store::{BuildError, Store, files};
+use mesh_store::{BuildError, Store};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Reason;
 use super::failures::{Failures, Surroundings};
 use super::kind::{Test, Verdict};
+use super::migrate;
 use super::rerun::Rerun;
 
 /// Maximum size of a record.
@@ -106,7 +107,7 @@ pub(super) struct LastRun {
     /// Its [remarks](super::remarks).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) remarks: Option<ValueName>,
-    /// Releases up to 0.4.0 have none, so that their verdicts have expired.
+    /// A verdict that was stored without it has expired.
     #[serde(default)]
     pub(super) date: RunDate,
     /// Inputs with which the verdict holds, or the reason why the test has to run again.
@@ -127,10 +128,8 @@ impl Record {
         listing: &RecordedCommand,
     ) -> Result<Self, BuildError> {
         let name = Digest::of(format!("{:?}", (&listing.directory, &listing.words)).as_bytes());
-        // Release 0.1.0 had a file for each suite. It is only read.
-        let released = || files::read(&home.join("tests").join(name.hex()), RECORD_BYTES_MAX).ok();
         let mut record: Self = read(store, name)
-            .or_else(|| serde_json::from_slice(&released()?).ok())
+            .or_else(|| migrate::read(home, name, RECORD_BYTES_MAX))
             .unwrap_or_default();
         let earlier = std::mem::take(&mut record.earlier);
         let mut failures = std::mem::take(&mut record.failures);
@@ -322,10 +321,11 @@ impl Record {
 }
 
 fn read<T: DeserializeOwned>(store: &Store, key: Digest) -> Option<T> {
-    serde_json::from_slice(&store.read(*store.results(key).first()?, RECORD_BYTES_MAX).ok()?).ok()
+    serde_json::from_slice(&store.read(*store.runs().results(key).first()?, RECORD_BYTES_MAX).ok()?)
+        .ok()
 }
 
 fn write(store: &Store, key: Digest, value: &impl Serialize) -> Result<(), BuildError> {
     let object = store.put_bytes(&serde_json::to_vec(value).unwrap_or_default())?;
-    Ok(store.set_results(key, &[object])?)
+    Ok(store.runs().set_results(key, &[object])?)
 }

@@ -28,13 +28,13 @@ pub(super) fn checks() -> Vec<Check> {
 
 fn membership(details: &Details) -> Check {
     let revoked = members::saved_membership().as_ref().and_then(members::revocation_warning);
-    let problems = revoked.into_iter().chain(details.warnings.iter().cloned());
+    let problems = revoked.into_iter().chain(details.membership.warnings.iter().cloned());
     let problems = problems.collect::<Vec<_>>().join(". Also, ");
-    let (status, detail) = match details.expires_s {
+    let (status, detail) = match details.membership.expires_s {
         None => {
             (Status::Limited, "the ticket is not redeemed yet; `mesh join` does that".to_owned())
         }
-        Some(_) if details.is_cut_off => (Status::Broken, problems),
+        Some(_) if details.membership.is_cut_off => (Status::Broken, problems),
         Some(_) if !problems.is_empty() => (Status::Limited, problems),
         Some(at_s) => (Status::Works, format!("the certificate is valid for {}", time_until(at_s))),
     };
@@ -46,11 +46,12 @@ fn network(details: &Details) -> Check {
         let hint = "`mesh join` starts it; until then, builds run on this machine";
         return check("network", Status::Limited, "no node runs on this machine".to_owned(), hint);
     }
-    let with = |presence| details.members.iter().filter(move |it| it.presence == presence);
+    let with =
+        |presence| details.membership.members.iter().filter(move |it| it.presence == presence);
     let (connected, absent) = (with(Presence::Connected).count(), with(Presence::Absent).count());
-    let listed = counted(details.members.len() - absent, "other member");
+    let listed = counted(details.membership.members.len() - absent, "other member");
     let mut detail = format!("connected to {connected} of {listed}");
-    let is_alone = connected == 0 && !details.members.is_empty();
+    let is_alone = connected == 0 && !details.membership.members.is_empty();
     let missing = with(Presence::Away).chain(with(Presence::Absent).filter(|_| is_alone));
     for member in missing.take(REASONS_SHOWN) {
         detail += &format!("; {}: {}", member.name, member.reason.as_deref().unwrap_or_default());

@@ -7,8 +7,8 @@ use crate::text::counted;
 
 /// Returns the check; `None` if no node runs.
 pub(super) fn check(details: &Details) -> Option<Check> {
-    let reach = details.reach.as_ref()?;
-    let relays = details.members.iter().filter(|it| reach.relays.contains(&it.peer));
+    let reach = details.membership.reach.as_ref()?;
+    let relays = details.membership.members.iter().filter(|it| reach.relays.contains(&it.peer));
     let relays: Vec<&str> = relays.map(|it| it.name.as_str()).collect();
     let hidden = match &reach.seen_at {
         Some(ip) => format!("behind NAT at {ip}"),

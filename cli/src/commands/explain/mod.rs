@@ -230,8 +230,8 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
         false => nearest(store, &history, &made, (step.name, &step.planned.thunk)),
     };
     settings.send.obey();
-    let may_leave =
-        !settings.local.value && store.check_step(step.name, Some(&step.planned.thunk)).is_ok();
+    let may_leave = !settings.local.value
+        && store.steps().check_step(step.name, Some(&step.planned.thunk)).is_ok();
     let asks = !step.is_known && may_leave && !store.is_forgotten(step.name)?;
     let colleague = asks.then(|| team::compare(store, &root, &step.planned.thunk)).flatten();
     let may_count = asks && !colleague.as_ref().is_some_and(Colleague::is_unlisted);
@@ -509,7 +509,7 @@ impl Inputs {
     }
 
     fn add_tree(&mut self, store: &Store, name: ValueName, path: &str) {
-        let Ok(tree) = store.read_tree(name) else {
+        let Ok(tree) = store.trees().read_tree(name) else {
             return self.lost.push(format!("{path}/"));
         };
         for (entry, content) in tree.entries() {

@@ -77,19 +77,16 @@ fn project(root: &Path) -> Option<Project> {
 }
 
 fn look_up(home: &Path, name: ThunkName, audience: &Audience) -> Published {
-    let Ok(Some(Reply::Results(mut all))) = ask(home, &Request::FindResults(name)) else {
+    let Ok(Some(Reply::Results(all))) = ask(home, &Request::FindResults(name, audience.readers()))
+    else {
         return Vec::new();
     };
-    all.retain(|(peer, name, ticket, _)| {
-        audience.accepts_results_of(*peer, name, *ticket) || audience.admits(*peer, name, false)
+    let shown = all.into_iter().filter_map(|it| {
+        let is_accepted = audience.accepts_results_of(it.builder, &it.name, it.ticket);
+        let is_shown = is_accepted || audience.admits(it.builder, &it.name, false);
+        is_shown.then_some((Builder { is_accepted, name: it.name }, it.object))
     });
-    let builder = |peer, name: String, ticket| Builder {
-        is_accepted: audience.accepts_results_of(peer, &name, ticket),
-        name,
-    };
-    all.into_iter()
-        .map(|(peer, name, ticket, object)| (builder(peer, name, ticket), object))
-        .collect()
+    shown.collect()
 }
 
 fn read(store: &Store, object: Digest) -> Option<Fingerprints> {
@@ -170,7 +167,7 @@ impl Misses {
             |step: &&FinishedStep| !step.reused && !summary.reused_thunks.contains(&step.thunk);
         let mut inquiry = store.privacy().inquiry();
         let may_leave = |step: &&FinishedStep| {
-            inquiry.check(&store.owners_of_step(step.thunk, None), false).is_ok()
+            inquiry.check(&store.steps().owners_of_step(step.thunk, None), false).is_ok()
         };
         let ran = Vec::from_iter(steps.iter().filter(has_run).filter(may_leave));
         (!ran.is_empty()).then_some(())?;
@@ -227,7 +224,7 @@ impl Misses {
             executor: Reduction::LOCAL.to_owned(),
             finished_at_s: UNIX_EPOCH.elapsed().ok()?.as_secs(),
         };
-        store.own_results_of(reduction.thunk, &self.root);
+        store.steps().own_results_of(reduction.thunk, &self.root);
         store.record(&reduction).ok()?;
         ask(&self.home, &Request::ShareResults(reduction.thunk, self.audience.readers()))
             .ok()

@@ -85,7 +85,7 @@ pub(crate) fn fill_placeholder(
     object: &OutputObject,
 ) -> Result<(), CliError> {
     let file = explain::absolute(path)?;
-    store.privacy().inquiry().mark(&file, &store.owners_of_step(output.thunk, None));
+    store.privacy().inquiry().mark(&file, &store.steps().owners_of_step(output.thunk, None));
     let around = mesh_recorder::root_of(file.parent().unwrap_or(&file));
     let root = history::root_of(&file).unwrap_or(&around);
     let (mut content, _) = placeholder::open_output(store, value_of(object)?, root.to_str())?;

@@ -123,7 +123,7 @@ impl<'a> FileSystem<'a> {
 
     fn put_file(&mut self, bytes: u64, content: &mut impl Read) -> Result<ValueName, CliError> {
         self.bytes = self.bytes.saturating_add(bytes);
-        if self.bytes > self.store.quota_bytes() {
+        if self.bytes > self.store.space().quota_bytes() {
             return Err(invalid("its files exceed the quota of the store (store.quota)"));
         }
         if bytes <= IN_MEMORY_BYTES {
@@ -169,7 +169,10 @@ impl<'a> FileSystem<'a> {
         let mut listings: BTreeMap<&Path, (Entries, Modes)> = BTreeMap::new();
         let put = |listing: Option<(Entries, Modes)>| -> Result<ValueName, CliError> {
             let (entries, modes) = listing.unwrap_or_default();
-            Ok(self.store.put_tree_value(&Tree::with_modes(entries, modes).map_err(invalid)?)?)
+            Ok(self
+                .store
+                .trees()
+                .put_tree_value(&Tree::with_modes(entries, modes).map_err(invalid)?)?)
         };
         for (path, node) in self.nodes.iter().rev() {
             let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { continue };
@@ -196,7 +199,9 @@ pub(super) fn entry_at(
 ) -> Option<TreeEntry> {
     let entry = |path: &Path| {
         path.iter().try_fold(TreeEntry::Directory(root), |parent, name| match parent {
-            TreeEntry::Directory(tree) => store.read_tree(tree).ok()?.get(name.to_str()?).cloned(),
+            TreeEntry::Directory(tree) => {
+                store.trees().read_tree(tree).ok()?.get(name.to_str()?).cloned()
+            }
             _ => None,
         })
     };

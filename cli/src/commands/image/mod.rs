@@ -78,7 +78,7 @@ fn import(store: &Store, args: &ImageImportArgs) -> Result<(), CliError> {
         (DESCRIPTION.to_owned(), TreeEntry::File { name: description, executable: false }),
         ("root".to_owned(), TreeEntry::Directory(image.root)),
     ];
-    let pin = store.put_tree_value(&Tree::new(entries.into()).map_err(invalid)?)?.digest();
+    let pin = store.trees().put_tree_value(&Tree::new(entries.into()).map_err(invalid)?)?.digest();
     let old = find(store, &image.name).ok().map(|(old, _)| old).filter(|old| *old != pin);
     store.pin(pin, PIN_NOTE)?;
     old.map_or(Ok(()), |old| store.unpin(old))?;
@@ -116,7 +116,7 @@ fn list(store: &Store, is_json: bool) -> Result<(), CliError> {
     images.iter().try_for_each(|Image { name, digest, root, .. }| {
         print_line(format_args!(
             "{name}  {digest}  {}",
-            size(store.reachable_bytes(vec![root.digest()])?)
+            size(store.closures().reachable_bytes(vec![root.digest()])?)
         ))
     })
 }
@@ -124,7 +124,7 @@ fn list(store: &Store, is_json: bool) -> Result<(), CliError> {
 /// Returns the images with their pins. A damaged one counts as absent, so that it can be imported again.
 fn all(store: &Store) -> Result<Vec<(Digest, Image)>, CliError> {
     let read = |(pin, _)| {
-        let tree = store.read_tree(ValueName(pin)).ok()?;
+        let tree = store.trees().read_tree(ValueName(pin)).ok()?;
         let TreeEntry::File { name, .. } = tree.get(DESCRIPTION)? else { return None };
         Some((
             pin,

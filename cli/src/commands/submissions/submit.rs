@@ -57,7 +57,10 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
         (outputs.into_iter().map(|output| (output, Destination::Nowhere)).collect(), continuation)
     } else if args.command.is_empty() {
         let targets = named_targets(store, &args.names)?;
-        targets.iter().try_for_each(|(it, _)| store.check_step(it.thunk, None)).map_err(refused)?;
+        targets
+            .iter()
+            .try_for_each(|(it, _)| store.steps().check_step(it.thunk, None))
+            .map_err(refused)?;
         (targets, Vec::new())
     } else {
         (command_targets(store, args, &settings.send)?, Vec::new())

@@ -29,8 +29,9 @@ pub(super) fn run(store: &Store, id: SubmissionId) -> Result<Vec<String>, CliErr
         scope.spawn(move || {
             let (mut logged, mut total) = (Instant::now(), None);
             while ended.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
-                let total =
-                    total.get_or_insert_with(|| store.reachable_bytes(vec![id.0.digest()]).ok());
+                let total = total.get_or_insert_with(|| {
+                    store.closures().reachable_bytes(vec![id.0.digest()]).ok()
+                });
                 let uploads = query!(Request::Uploads(id) => Uploads).ok().flatten();
                 let text = describe(*total, &uploads.unwrap_or_default());
                 if line.is_live() {

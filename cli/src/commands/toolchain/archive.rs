@@ -95,10 +95,11 @@ pub(super) fn read(store: &Store, source: File) -> Result<Vec<ValueName>, ReadEr
     });
     let root = tree::build(leaves, &mut |entries| {
         store
+            .trees()
             .put_tree_value(&Tree::new(entries).map_err(invalid)?)
             .map_err(|it| ReadError::Store(it.into()))
     })?;
-    let root = store.read_tree(root).map_err(|it| ReadError::Store(it.into()))?;
+    let root = store.trees().read_tree(root).map_err(|it| ReadError::Store(it.into()))?;
     let names = root.entries().map(|(label, entry)| match entry {
         TreeEntry::Directory(name) if name.to_string() == label => Ok(*name),
         _ => Err(invalid(format_args!("{label} is not a toolchain of that name"))),

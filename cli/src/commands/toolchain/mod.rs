@@ -142,7 +142,7 @@ fn leaves(store: &Store, name: ValueName) -> Result<Vec<Leaf>, CliError> {
     let mut leaves = Vec::new();
     let mut waiting = vec![(String::new(), name, 0)];
     while let Some((directory, name, depth)) = waiting.pop() {
-        let tree = store.read_tree(name)?;
+        let tree = store.trees().read_tree(name)?;
         if directory.is_empty() || tree.entries().next().is_some() {
             for (entry, content) in tree.entries() {
                 let path = format!("{directory}/{entry}");

@@ -15,7 +15,7 @@ use mesh_frontend::Inode;
 use mesh_interposer::PROGRAM;
 use mesh_interposer::frame::{LAUNCHER_MARK, PRELOAD_MARK, ROOM, ROOM_MAGIC, TOOL_MARK};
 use mesh_protocol::name::Digest;
-use mesh_store::{Store, files};
+use mesh_store::files;
 use mesh_watch::Pid;
 use mesh_watch::process::ancestors::program_of;
 use rustix::fs::{MemfdFlags, StatVfsMountFlags, memfd_create};
@@ -155,7 +155,7 @@ fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let fresh = path.with_extension(std::process::id().to_string());
     std::fs::write(&fresh, bytes)?;
     std::fs::set_permissions(&fresh, Permissions::from_mode(0o755))?;
-    Store::wait_until_executable(&fresh).map_err(io::Error::other)?;
+    mesh_store::wait_for_writers(&fresh).map_err(io::Error::other)?;
     std::fs::rename(&fresh, path)
 }
 

@@ -71,14 +71,14 @@ impl Results<'_> {
     fn messages_with(&self, thunk: &Thunk, option: &str, description: &str) -> Option<Vec<u8>> {
         let (store, mut spec) = (&self.pass.context.store, thunk.spec().clone());
         spec.function.arguments.push(option.to_owned());
-        let owners = store.owners_of_step(thunk.encode().ok()?.0, Some(thunk));
+        let owners = store.steps().owners_of_step(thunk.encode().ok()?.0, Some(thunk));
         let thunk = Thunk::try_from(spec).ok()?;
         let (name, bytes) = thunk.encode().ok()?;
         if store.find_reduction(name).ok()?.is_none() {
             let tag = thunk.primary_output().or_else(|| thunk.spec().outputs.keys().next())?;
             let output = OutputRef { thunk: name, tag: tag.clone() };
             store.put_bytes(&bytes).ok()?;
-            store.own_step(&mut store.privacy().inquiry(), (name, &thunk), owners);
+            store.steps().own_step(&mut store.privacy().inquiry(), (name, &thunk), owners);
             self.pass.context.events.emit(&Event::Planned(name, description.to_owned()));
             self.pass.runtime.block_on(async {
                 self.pass.session.driver().add(name, Arc::new(thunk)).await;

@@ -55,7 +55,6 @@ use mesh_protocol::thunk::OutputObject;
 use mesh_recorder::host::Permit;
 use mesh_recorder::{BuildError, ErrorKind};
 use mesh_runner::Session;
-use mesh_store::Store;
 use mesh_watch::process::ancestors::ancestors;
 use mesh_watch::process::exits::Exits;
 use mesh_watch::process::processes::Processes;
@@ -503,7 +502,7 @@ impl Pass {
                 self.files.stored.record(&filled.metadata, name);
                 self.context.record_written(name.digest().length);
                 if executable {
-                    Store::wait_until_executable(&filled.path())?;
+                    mesh_store::wait_for_writers(&filled.path())?;
                 }
             }
             Fill::Overwritten => self.context.console.warn(&format_args!(

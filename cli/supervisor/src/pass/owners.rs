@@ -20,7 +20,7 @@ impl Pass {
         let store = &self.context.store;
         let mut inquiry = store.privacy().inquiry();
         let of_call = self.owners_of_call(&mut inquiry, call, pid);
-        let owners = store.own_step(&mut inquiry, (name, &planned.thunk), of_call);
+        let owners = store.steps().own_step(&mut inquiry, (name, &planned.thunk), of_call);
         planned.outputs.iter().for_each(|output| inquiry.mark(&output.path, &owners));
         // The caller prints what the tool has printed.
         let restricted = inquiry.restricted(owners);

@@ -107,7 +107,7 @@ impl Library<'_> {
             let streams = [&mut part.stdout, &mut part.stderr];
             restore_outputs(store, relocation, &mut part.outputs, streams).ok()?.then_some(())?;
         }
-        store.own_result(step.name, &part);
+        store.steps().own_result(step.name, &part);
         let notice =
             format!("{NOTICE_START}{},{NOTICE_END}", serde_json::to_string(&output.path).ok()?);
         let result =

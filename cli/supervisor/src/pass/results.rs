@@ -9,7 +9,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::thunk::{Reduction, is_cut};
 use mesh_recorder::{BuildError, ErrorKind};
-use mesh_store::{ObjectReader, Store};
+use mesh_store::ObjectReader;
 use mesh_watch::Pid;
 
 use super::saving::this_thread;
@@ -95,7 +95,7 @@ impl Results<'_> {
             self.pass.files.stored.record(&written, file.name);
             self.pass.context.record_written(file.name.digest().length);
             if executable {
-                Store::wait_until_executable(&file.path)?;
+                mesh_store::wait_for_writers(&file.path)?;
             }
         }
         if let Some((transaction, number)) = saving.zip(number) {

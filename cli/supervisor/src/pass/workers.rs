@@ -66,9 +66,9 @@ impl Answerer<'_> {
     }
 
     fn may_leave(&self, PlannedThunk { thunk, .. }: &PlannedThunk) -> bool {
-        thunk
-            .encode()
-            .is_ok_and(|(name, _)| self.pass.context.store.check_step(name, Some(thunk)).is_ok())
+        thunk.encode().is_ok_and(|(name, _)| {
+            self.pass.context.store.steps().check_step(name, Some(thunk)).is_ok()
+        })
     }
 
     fn has_result(&self, planned: &PlannedThunk) -> bool {

@@ -57,7 +57,7 @@ fn one_working_admin_among_absent_and_old_ones_renews_the_certificate_once() {
         admins.iter().for_each(|it| bench.node.add_connected(own(it), day(0)));
         let mut working = admins.swap_remove(random.below(count) as usize);
         admins.retain(|_| random.permille(500));
-        let running = Vec::from_iter(admins.iter().chain([&working]).map(Node::own));
+        let running = Vec::from_iter(admins.iter().chain([&working]).map(|it| it.own()));
         let mut inputs = VecDeque::new();
         let mut announcements = 0;
         while bench.elapsed < Span::from_s(3 * 60 * 60)

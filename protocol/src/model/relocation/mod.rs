@@ -19,6 +19,7 @@ mod second_key;
 
 use crate::name::Tag;
 use crate::path::AbsPath;
+pub use crate::thunk::PREPROCESSED;
 use crate::thunk::{Source, Thunk, ThunkSpec};
 use dependencies::Layout;
 pub use installations::{Installation, Installations};
@@ -42,9 +43,6 @@ pub const RUST_METADATA: &str = "metadata";
 
 /// Tag of its code.
 pub const RUST_ARCHIVE: &str = "archive";
-
-/// Tag of the text that a preprocessor writes. Paths in it have no effect on its layout.
-pub const PREPROCESSED: &str = "out-text";
 
 /// Tag of the list of C++ modules that a source provides and needs (WG21 paper P1689).
 pub const MODULE_DEPENDENCIES: &str = "modules";

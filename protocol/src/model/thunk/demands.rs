@@ -7,9 +7,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Limits, Platform};
 use crate::limits;
-use crate::sched::policy_name::{self, UnknownPolicy};
+use crate::typed::choice::{self, UnknownPolicy};
 
 /// Strength of the separation between a job and its machine. The order of the variants is part of released formats.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Hash, Serialize, Deserialize)]
@@ -60,7 +59,7 @@ impl FromStr for Isolation {
     type Err = UnknownPolicy;
 
     fn from_str(name: &str) -> Result<Self, UnknownPolicy> {
-        policy_name::find(&Self::ALL, name)
+        choice::find(&Self::ALL, name)
     }
 }
 
@@ -114,50 +113,6 @@ impl DeviceCounts {
 
     fn count(&self, kind: u32) -> u16 {
         self.0.iter().find(|(known, _)| *known == kind).map_or(0, |(_, count)| *count)
-    }
-}
-
-/// Encoding of [`Limits`]: time, memory, cores and the machine.
-#[derive(Serialize, Deserialize)]
-pub(super) struct EncodedLimits(u64, Option<u64>, u16, Machine);
-
-/// A thunk without demands encodes only its platform, so that its name is the same in every version.
-#[derive(Serialize, Deserialize)]
-enum Machine {
-    X86_64Linux,
-    Aarch64Linux,
-    WithDemands(Platform, Isolation, Devices),
-    OnlyOutputs(Platform, Isolation, Devices),
-}
-
-impl From<Limits> for EncodedLimits {
-    fn from(limits: Limits) -> Self {
-        let Limits { timeout_ms, memory_bytes, cpus, platform, isolation, devices, only_outputs } =
-            limits;
-        let isolation = isolation.max(Isolation::Bare);
-        let machine = match (platform, isolation, devices.len()) {
-            _ if only_outputs => Machine::OnlyOutputs(platform, isolation, devices),
-            (Platform::X86_64Linux, Isolation::Bare, 0) => Machine::X86_64Linux,
-            (Platform::Aarch64Linux, Isolation::Bare, 0) => Machine::Aarch64Linux,
-            _ => Machine::WithDemands(platform, isolation, devices),
-        };
-        Self(timeout_ms, memory_bytes, cpus, machine)
-    }
-}
-
-impl From<EncodedLimits> for Limits {
-    fn from(EncodedLimits(timeout_ms, memory_bytes, cpus, machine): EncodedLimits) -> Self {
-        let demands = match machine {
-            Machine::X86_64Linux => Self::for_platform(Platform::X86_64Linux),
-            Machine::Aarch64Linux => Self::for_platform(Platform::Aarch64Linux),
-            Machine::WithDemands(platform, isolation, devices) => {
-                Self { isolation, devices, ..Self::for_platform(platform) }
-            }
-            Machine::OnlyOutputs(platform, isolation, devices) => {
-                Self { isolation, devices, only_outputs: true, ..Self::for_platform(platform) }
-            }
-        };
-        Self { timeout_ms, memory_bytes, cpus, ..demands }
     }
 }
 

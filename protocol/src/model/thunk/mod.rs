@@ -11,6 +11,7 @@
 mod builder;
 mod demands;
 mod json;
+mod kind;
 mod spec;
 mod stream;
 mod validate;
@@ -19,6 +20,7 @@ pub use super::reduction::{OutputObject, Reduction, Usage};
 pub use builder::{BuilderError, ThunkBuilder};
 pub use demands::{DeviceCounts, Devices, Isolation, are_valid_devices};
 pub use json::JsonError;
+pub use kind::Kind;
 pub use spec::{
     Function, Input, InputMode, Limits, Output, PRELOAD_FILES, Platform, Source, ThunkSpec,
 };
@@ -33,7 +35,9 @@ use crate::codec::{CodecError, Format, Message};
 use crate::limits;
 use crate::name::{Digest, OutputRef, Tag, ThunkName, ValueName};
 use crate::path::AbsPath;
-use crate::relocation::PREPROCESSED;
+
+/// Tag of the text that a preprocessor writes. Paths in it have no effect on its layout.
+pub const PREPROCESSED: &str = "out-text";
 
 /// Variable of a thunk that nobody will ask for again, because a random number makes it unlike all others.
 pub const NONCE_VARIABLE: &str = "MESH_NONCE";
@@ -47,6 +51,23 @@ impl Thunk {
     /// Returns the parts.
     pub fn spec(&self) -> &ThunkSpec {
         &self.0
+    }
+
+    /// Returns the values that it reads: files, and trees.
+    pub fn files_and_trees(&self) -> (BTreeSet<ValueName>, BTreeSet<ValueName>) {
+        let (mut files, mut trees) = (BTreeSet::new(), BTreeSet::new());
+        for input in self.0.inputs.values() {
+            if let Source::Value(name) = &input.source {
+                match input.mode {
+                    InputMode::Tree => trees.insert(*name),
+                    InputMode::File | InputMode::Executable => files.insert(*name),
+                };
+            }
+        }
+        if let Some(Source::Value(name)) = &self.0.stdin {
+            files.insert(*name);
+        }
+        (files, trees)
     }
 
     /// Returns the name and the canonical encoding. [`Message::encode`] returns only the latter.

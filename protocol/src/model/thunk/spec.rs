@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::demands::{Devices, EncodedLimits, Isolation};
+use super::demands::{Devices, Isolation};
 use crate::limits;
 use crate::name::{OutputRef, Tag, ValueName};
 use crate::path::AbsPath;
@@ -189,5 +189,49 @@ impl Output {
     /// Returns an output that may be missing.
     pub fn optional(path: AbsPath) -> Self {
         Self { path, required: false, dynamic: false }
+    }
+}
+
+/// Encoding of [`Limits`]: time, memory, cores and the machine.
+#[derive(Serialize, Deserialize)]
+struct EncodedLimits(u64, Option<u64>, u16, Machine);
+
+/// A thunk without demands encodes only its platform, so that its name is the same in every version.
+#[derive(Serialize, Deserialize)]
+enum Machine {
+    X86_64Linux,
+    Aarch64Linux,
+    WithDemands(Platform, Isolation, Devices),
+    OnlyOutputs(Platform, Isolation, Devices),
+}
+
+impl From<Limits> for EncodedLimits {
+    fn from(limits: Limits) -> Self {
+        let Limits { timeout_ms, memory_bytes, cpus, platform, isolation, devices, only_outputs } =
+            limits;
+        let isolation = isolation.max(Isolation::Bare);
+        let machine = match (platform, isolation, devices.len()) {
+            _ if only_outputs => Machine::OnlyOutputs(platform, isolation, devices),
+            (Platform::X86_64Linux, Isolation::Bare, 0) => Machine::X86_64Linux,
+            (Platform::Aarch64Linux, Isolation::Bare, 0) => Machine::Aarch64Linux,
+            _ => Machine::WithDemands(platform, isolation, devices),
+        };
+        Self(timeout_ms, memory_bytes, cpus, machine)
+    }
+}
+
+impl From<EncodedLimits> for Limits {
+    fn from(EncodedLimits(timeout_ms, memory_bytes, cpus, machine): EncodedLimits) -> Self {
+        let demands = match machine {
+            Machine::X86_64Linux => Self::for_platform(Platform::X86_64Linux),
+            Machine::Aarch64Linux => Self::for_platform(Platform::Aarch64Linux),
+            Machine::WithDemands(platform, isolation, devices) => {
+                Self { isolation, devices, ..Self::for_platform(platform) }
+            }
+            Machine::OnlyOutputs(platform, isolation, devices) => {
+                Self { isolation, devices, only_outputs: true, ..Self::for_platform(platform) }
+            }
+        };
+        Self { timeout_ms, memory_bytes, cpus, ..demands }
     }
 }

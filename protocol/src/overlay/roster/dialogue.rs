@@ -1,20 +1,12 @@
-//! One end of a roster stream of version 2. [`crate::wire::card`] shows the order of its messages.
+//! One end of a roster stream. [`crate::wire::card`] shows the order of its messages.
 
 use thiserror::Error;
 
 use super::{Intake, RosterAccess, RosterChanges};
-use crate::limits;
 use crate::overlay::differences::{self, Held};
 use crate::peer::PeerId;
 use crate::wire::admission::Verifier;
-use crate::wire::card::{Card, RosterMessage};
-use crate::wire::roster::Roster;
-
-/// Returns the messages that carry these entries, revocations first.
-pub fn messages(roster: &Roster, cards: &[Card]) -> Vec<RosterMessage> {
-    let cards = cards.chunks(limits::ROSTER_ENTRIES).map(|it| RosterMessage::Cards(it.to_vec()));
-    roster.parts().map(RosterMessage::Entries).chain(cards).collect()
-}
+use crate::wire::card::RosterMessage;
 
 /// State machine for the messages of one stream.
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! The cards that a node knows, and the fingerprints of all entries of its roster.
 
-use super::{OwnRoster, messages};
+use super::OwnRoster;
 use crate::limits;
 use crate::membership::{Member, Registry, SigningKey};
 use crate::overlay::cards::Cards;
@@ -196,4 +196,10 @@ impl<K: SigningKey> OwnRoster for (&Registry<K>, &Directory) {
     fn is_volunteer(&self, peer: PeerId) -> bool {
         self.0.is_volunteer(peer)
     }
+}
+
+/// Returns the messages that carry these entries, revocations first.
+pub fn messages(roster: &Roster, cards: &[Card]) -> Vec<RosterMessage> {
+    let cards = cards.chunks(limits::ROSTER_ENTRIES).map(|it| RosterMessage::Cards(it.to_vec()));
+    roster.parts().map(RosterMessage::Entries).chain(cards).collect()
 }

@@ -76,7 +76,7 @@ impl<'a, A: RosterAccess> Intake<'a, A> {
                 && self.access.with(|it, _| it.learn_revocation(revocation))
         });
         farewells.retain(|farewell| {
-            !self.access.with(|it, _| it.has_heard(farewell))
+            !self.access.with(|it, _| it.state().has_heard(farewell))
                 && farewell.verify(self.mesh, self.now_s, self.verifier).is_ok()
                 && self.access.with(|it, _| it.learn_farewell(farewell))
         });

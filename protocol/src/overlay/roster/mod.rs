@@ -19,7 +19,8 @@ mod intake;
 #[cfg(test)]
 mod tests;
 
-pub use self::dialogue::{Dialogue, OutOfTurn, Step, messages};
+pub use self::dialogue::{Dialogue, OutOfTurn, Step};
+pub use self::directory::messages;
 pub use self::directory::{Directory, listed};
 pub use self::exchange::{Effect, Exchange, Input, OwnRoster};
 pub use self::intake::{Intake, InvalidCard, RosterAccess, RosterChanges};

@@ -22,12 +22,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub use self::succession::{Lineup, Steadiness, Succession};
+pub use self::succession::Succession;
 pub use self::upload::Upload;
 use crate::limits;
 use crate::name::ValueName;
 use crate::peer::PeerId;
 use crate::time::Time;
+pub use crate::wire::keepers::{Lineup, Role, Status, Steadiness, Vote};
 
 /// The members that take part in a job.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -61,44 +62,6 @@ impl Group {
     fn is_majority(&self, count: usize) -> bool {
         2 * count > self.keepers.len()
     }
-}
-
-/// The part of a member's state that survives a restart. Each change makes it greater.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
-pub struct Vote {
-    /// Latest known term.
-    pub term: u64,
-    /// Result that was accepted last, with the term in which it was proposed.
-    pub accepted: Option<(u64, ValueName)>,
-    /// Final result.
-    pub committed: Option<ValueName>,
-}
-
-impl Vote {
-    /// Returns the result whose files the member has promised to keep.
-    pub fn result(&self) -> Option<ValueName> {
-        self.committed.or(self.accepted.map(|(_, result)| result))
-    }
-}
-
-/// Position of a member in its term.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum Role {
-    /// It has the lease.
-    Leader,
-    /// It has recently heard from the leader, or still expects to.
-    Follower,
-    /// It asks for a new term.
-    Candidate,
-}
-
-/// State of a member, as it tells the others.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Status {
-    /// Its saved vote.
-    pub vote: Vote,
-    /// Its role.
-    pub role: Role,
 }
 
 /// Event for a [`Replica`].

@@ -16,8 +16,6 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
 use super::{Replica, Role};
 use crate::limits;
 use crate::peer::PeerId;
@@ -25,39 +23,6 @@ use crate::time::{Span, Time};
 
 /// Silence after which a leader acts to keep its lease. Half of the lease is left for that.
 const QUIET: Span = Span::from_us(limits::LEADER_LEASE.us() / 2);
-
-/// The keepers of a job, with the number of changes since its submission.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
-pub struct Lineup {
-    /// Number of changes.
-    pub generation: u64,
-    /// Keepers in the order of their seats.
-    pub keepers: Vec<PeerId>,
-}
-
-impl Lineup {
-    /// Returns the lineup that replaces this one.
-    pub fn followed_by(&self, keepers: Vec<PeerId>) -> Self {
-        Self { generation: self.generation.saturating_add(1), keepers }
-    }
-}
-
-/// Evidence that a machine stays on.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Steadiness {
-    /// True if it has a battery, or has been suspended since it booted.
-    pub sleeps: bool,
-    /// Time for which its node has run.
-    pub uptime: Span,
-}
-
-impl Steadiness {
-    /// Returns a key that is greater for a better keeper. Similar machines have equal keys, so that they share the jobs.
-    pub fn rank(self) -> (bool, Option<u32>) {
-        const HOUR_S: u64 = 60 * 60;
-        (!self.sleeps, (self.uptime.s() / HOUR_S).min(7 * 24).checked_ilog(4))
-    }
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Situation {

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::graph::FailureCause;
 use crate::name::ThunkName;
+pub use crate::wire::claim::FailureClass;
 
 /// Failure of a run.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,21 +28,6 @@ impl Failure {
     pub fn of_program(reason: impl Into<Arc<str>>) -> Self {
         Self { class: FailureClass::Program, reason: reason.into() }
     }
-}
-
-/// Origin of a failure.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum FailureClass {
-    /// The program failed, and would fail again.
-    Program,
-    /// The machine failed. Another run, or another machine, may succeed.
-    Machine,
-    /// The disk of this machine is full.
-    DiskFull,
-    /// The program needs something that only a sandbox can isolate. The machine is healthy.
-    NeedsSandbox,
-    /// The program has exceeded a limit of this machine, which is healthy. Another one may have room.
-    Limit,
 }
 
 /// Error of a demand.

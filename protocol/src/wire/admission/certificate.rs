@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Refusal, TicketId};
+use super::Refusal;
 use crate::codec::{self, CodecError, Format, Message};
 use crate::limits;
 use crate::peer::PeerId;
@@ -455,5 +455,33 @@ impl Revocation {
             true => Ok(()),
             false => Err(Refusal::Forged),
         }
+    }
+}
+
+/// Request of a member for a certificate with a later expiry.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RenewalRequest {
+    /// Its current certificate.
+    pub certificate: Certificate,
+    /// Certificate that it received for its ticket, which names the admin that admitted it.
+    pub origin: Certificate,
+    /// Time of its clock, in seconds since 1970.
+    pub now_s: u64,
+}
+
+impl RenewalRequest {
+    pub(in crate::wire) fn check(&self) -> Result<(), CodecError> {
+        self.certificate.check().and_then(|()| self.origin.check())
+    }
+}
+
+/// Identifies a ticket without revealing it: a one-way function of its secret.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+pub struct TicketId(pub [u8; 16]);
+
+/// Formats the id in hexadecimal.
+impl fmt::Display for TicketId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
     }
 }

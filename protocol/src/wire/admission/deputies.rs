@@ -1,6 +1,4 @@
 //! Tickets that an admin shares with the other admins, its *deputies*, which then admit jobs while it is away.
-//!
-//! These messages travel on the stream for [copies](crate::wire::copies).
 
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +31,7 @@ pub struct SharedTickets(pub(crate) Vec<SharedTicket>);
 pub struct UsesLeft(pub(crate) Vec<(TicketId, u32)>);
 
 impl Message for SharedTickets {
-    const FORMAT: Format = Format { magic: *b"\x89MCPASK\x03", bytes_max: 64 * 1024 };
+    const FORMAT: Format = Format { magic: *b"\x89MDEPUT\x01", bytes_max: 64 * 1024 };
 
     fn check(&self) -> Result<(), CodecError> {
         codec::require(self.0.len() <= limits::TICKETS_KEPT, super::BROKEN)
@@ -41,7 +39,7 @@ impl Message for SharedTickets {
 }
 
 impl Message for UsesLeft {
-    const FORMAT: Format = Format { magic: *b"\x89MCPTEL\x03", bytes_max: 64 * 1024 };
+    const FORMAT: Format = Format { magic: *b"\x89MUSESL\x01", bytes_max: 64 * 1024 };
 }
 
 impl TicketId {

@@ -6,6 +6,7 @@
 //!            Waiting --Ticket or Renewal--> Granting --Granted--> done
 //! ```
 
+use super::RenewalRequest;
 use super::{
     Certificate, FromDialer, FromListener, MeshId, Refusal, Secret, TicketId, Verifier,
     listener_proof,
@@ -14,7 +15,6 @@ use crate::codec::{CodecError, Message as _};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::time::{Span, Time};
-use crate::wire::upkeep::RenewalRequest;
 
 /// Facts about other nodes that a node bases its decisions on.
 pub trait PeerRegistry: Verifier {

@@ -32,17 +32,16 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 pub use certificate::{
-    Certificate, Cohort, Farewell, Grant, MeshId, Revocation, Roles, Signature, SignedGrant,
-    UnknownRole, Verifier, clean_name,
+    Certificate, Cohort, Farewell, Grant, MeshId, RenewalRequest, Revocation, Roles, Signature,
+    SignedGrant, TicketId, UnknownRole, Verifier, clean_name,
 };
 pub use conviction::Conviction;
 pub(crate) use deputies::SharedTicket;
 pub use deputies::{SharedTickets, UsesLeft};
 pub use handshake::{Admission, AdmissionContext, Credentials, Input, Output, PeerRegistry};
 pub(crate) use ticket::is_address;
-pub use ticket::{Secret, Ticket, TicketError, TicketId};
+pub use ticket::{Secret, Ticket, TicketError};
 
-use super::upkeep::RenewalRequest;
 use crate::codec::{self, CodecError, Format, Message};
 use crate::limits;
 use crate::peer::PeerId;

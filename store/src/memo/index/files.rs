@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use super::IndexError;
 use super::sled::Database;
-use crate::store::error::StoreError;
-use crate::store::layout::Layout;
-use crate::store::notice::{Notice, Notices, RebuildReason};
+use crate::error::StoreError;
+use crate::layout::Layout;
+use crate::notice::{Notice, Notices, RebuildReason};
 use crate::sys::{self, Temporary, files, lock};
 
 /// Maximum size of the mark, which has a boot id.

@@ -1,7 +1,7 @@
 //! The index of releases up to 0.3.0, which the log replaces.
 
-use crate::store::error::StoreError;
-use crate::store::layout::Layout;
+use crate::error::StoreError;
+use crate::layout::Layout;
 use crate::sys::{self, lock};
 
 /// Removes it, unless a process has it open.

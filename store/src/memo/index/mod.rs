@@ -23,8 +23,8 @@ pub(super) use self::files::IndexFiles;
 use self::sled::Database;
 use super::log::Position;
 use super::tables::{Change, CopyHead, Table, split_value};
-use crate::store::error::StoreError;
-use crate::store::notice::Notices;
+use crate::error::StoreError;
+use crate::notice::Notices;
 
 /// Key of the position in the log that the database reflects, and of its summary.
 const STATE: &[u8] = b"\0";
@@ -235,7 +235,7 @@ mod tests {
     use mesh_protocol::random::Random;
 
     use super::*;
-    use crate::store::layout::Layout;
+    use crate::layout::Layout;
 
     type Model = BTreeMap<Vec<u8>, Vec<u8>>;
 

@@ -25,10 +25,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::name::Digest;
 
+use crate::error::{Context, StoreError};
 use crate::fault::{self, FaultPoint};
-use crate::store::error::{Context, StoreError};
-use crate::store::layout::Layout;
-use crate::store::notice::{Notice, Notices};
+use crate::layout::Layout;
+use crate::notice::{Notice, Notices};
 use crate::sys::files;
 use crate::sys::lock::{LockGuard, SharedLock};
 use crate::sys::{self, Temporary};

@@ -8,8 +8,8 @@ use mesh_protocol::limits;
 
 use super::Location;
 use super::record::{self, ALIGNMENT, HEADER_BYTES, Record};
+use crate::error::StoreError;
 use crate::fault::{self, FaultPoint};
-use crate::store::error::StoreError;
 
 /// Number of bytes read at a time: more than the largest records.
 const PIECE_BYTES: usize = 4 * 1024 * 1024;

@@ -11,12 +11,13 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, Tag, ThunkName, ValueName};
 use mesh_protocol::outboard::{self, Outboard};
 use mesh_protocol::thunk::{InputMode, OutputObject, Platform, Reduction, Source, Thunk, Usage};
+use mesh_protocol::wire::cache::CacheRequest;
 use mesh_protocol::wire::claim::{
     Capabilities, FromRequester, FromWorker, InlineObject, Lease, LeaseId, Open, Receipt,
     SignedReduction, Timeline, Window,
 };
 use mesh_protocol::wire::offer::{Offer, ResourceClass};
-use mesh_protocol::wire::records::{Fact, Record, RecordRequest, Statement};
+use mesh_protocol::wire::records::RecordKey;
 use mesh_protocol::wire::transfer::{Answer, Encoding, Want, WantedRange};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -264,14 +265,14 @@ impl Saboteur {
     /// Publishes records on the maximum number of streams.
     async fn publish(&self) -> io::Result<()> {
         let streams = (0..limits::RECORDS_SERVED_PER_PEER as u64).map(async |number| {
-            let mut stream = self.open(Service::Records).await?;
+            let mut stream = self.open(Service::Cache).await?;
             for batch in 0_u64.. {
                 let record = |at: u64| {
                     let digest = Digest::of(&[number, batch, at].map(u64::to_le_bytes).concat());
-                    self.record(Fact::Provides(digest))
+                    RecordKey::Provider(digest).marker()
                 };
                 let records = (0..limits::RECORDS_BATCH as u64).map(record).collect();
-                say_bytes(&mut stream, &RecordRequest::Publish(records).encode().unwrap()).await?;
+                say_bytes(&mut stream, &CacheRequest::Provide(records).encode().unwrap()).await?;
                 hear(&mut stream).await?;
                 let _ = self.done.try_send(());
                 tokio::time::sleep(PAUSE).await;
@@ -279,14 +280,6 @@ impl Saboteur {
             Ok::<_, io::Error>(())
         });
         join_all(streams).await.into_iter().collect()
-    }
-
-    fn record(&self, fact: Fact) -> Record {
-        let made_s = mesh_node::net::membership::now_s();
-        let expires_s = made_s + limits::RECORD_LIFE.s();
-        let publisher = self.entered.network.own();
-        // The signature is false, which only members that read the record verify.
-        Statement { publisher, made_s, expires_s, fact }.signed(|_| [[0; 32]; 2]).unwrap()
     }
 
     /// Offers the maximum amount of work again and again.

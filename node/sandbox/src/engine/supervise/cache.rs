@@ -117,7 +117,7 @@ impl Trees for CachedStore {
         if let Some(tree) = self.trees.lock().get(&name.digest()) {
             return Ok(Arc::clone(tree));
         }
-        let tree = Arc::new(self.store.read_tree(name)?);
+        let tree = Arc::new(self.store.trees().read_tree(name)?);
         self.trees.lock().insert(name.digest(), Arc::clone(&tree));
         Ok(tree)
     }

@@ -146,7 +146,7 @@ impl SpecBuilder<'_> {
     }
 
     fn tree(&self, name: ValueName) -> Result<String, EngineError> {
-        text(&self.store.inner().tree_directory(name).map_err(store_error)?)
+        text(&self.store.inner().trees().tree_directory(name).map_err(store_error)?)
     }
 
     fn blob(&self, value: Digest, executable: bool) -> Result<String, EngineError> {
