@@ -149,12 +149,10 @@ impl TeamCache {
                 return tracing::warn!(%thunk, %error, "cannot read the new result of a step");
             }
         };
-        let readers = match &own {
-            Some(own) => in_place(|| state.store.steps().readers_of(own)),
-            None => Some(Readers::default()),
-        };
-        let scope = match self.scope_of(&readers.unwrap_or_else(|| Readers::only(state.own))).await
-        {
+        let privacy = state.store.privacy();
+        let readers =
+            in_place(|| privacy.inquiry().restriction(&privacy.of_object(thunk.digest())).readers);
+        let scope = match self.scope_of(&readers).await {
             Scope::Further(_) => {
                 let connections = state.connections.lock();
                 let connected = connections.iter().filter(|(_, is_connected)| **is_connected);

@@ -2,13 +2,15 @@
 
 use mesh_node_net::in_place::in_place;
 use mesh_protocol::codec::Message;
+use mesh_protocol::disclosure::Audience;
 use mesh_protocol::limits;
-use mesh_protocol::name::Digest;
+use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::tree::Tree;
 use mesh_protocol::wire::records::RecordKey;
 
 use super::ObjectLocations;
+use crate::cache::Acceptance;
 use crate::node::Node;
 
 /// Finds the members that have an object, and the reduction of a thunk.
@@ -32,6 +34,15 @@ pub(super) async fn find(node: &Node, key: RecordKey) -> ObjectLocations {
         providers: providers.into_iter().filter(|peer| *peer != own).map(named).collect(),
         reduction: reduction.map(|(reduction, holder)| (Box::new(reduction), holder)),
     }
+}
+
+/// Finds the result that a build with this audience would get.
+pub(super) async fn step(node: &Node, thunk: ThunkName, audience: Audience) -> ObjectLocations {
+    let rule =
+        Acceptance { audience: Some(audience.into()), proven: node.leasing().trusted().await };
+    let found = node.cache().find_reduction(thunk, None, &rule).await;
+    let reduction = found.map(|it| (Box::new(it.result.reduction.clone()), it.holder));
+    ObjectLocations { is_here: false, providers: Vec::new(), reduction }
 }
 
 /// Fetches an object into the store, a tree with everything in it.

@@ -64,6 +64,7 @@ fn requests() -> Vec<Request> {
         Request::Pause(Span::MAX),
         Request::Find(RecordKey::Reduction(thunk())),
         Request::Find(RecordKey::Provider(value().digest())),
+        Request::FindStep(thunk(), Box::default()),
         Request::Bring(RecordKey::Provider(value().digest())),
         Request::Stored(vec![value().digest()]),
         Request::Build(Box::default()),

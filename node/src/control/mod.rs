@@ -66,7 +66,7 @@ pub use subscription::Subscription;
 
 /// Version of the messages. Must be raised whenever one changes, which a test of their bytes
 /// detects.
-const VERSION: u8 = 10;
+const VERSION: u8 = 11;
 
 /// Format of requests. The largest one is a list of names.
 const REQUEST: Format = format(*b"\x89MASK\0\0", 64 * 1024);
@@ -114,6 +114,8 @@ pub enum Request {
     Pause(Span),
     /// Find the members that have an object. For a thunk, find its reduction too.
     Find(RecordKey),
+    /// Find the result that a build of a project would get for a step. Only the readers of the project learn its name.
+    FindStep(ThunkName, Box<Audience>),
     /// Fetch an object, or the reduction of a thunk with its outputs, from any member.
     Bring(RecordKey),
     /// Publish these objects, which a person added to the store. At most [`limits::STORED_NAMES`].

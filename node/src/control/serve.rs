@@ -403,6 +403,9 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
         }
         Request::Forget(peer) => handle.forget(peer).await.map_or_else(failed, |()| Reply::Done),
         Request::Find(name) => Reply::Whereabouts(find::find(node, name).await),
+        Request::FindStep(name, audience) => {
+            Reply::Whereabouts(find::step(node, name, *audience).await)
+        }
         Request::Bring(name) => match find::fetch_to_store(node, name).await {
             Ok(()) => Reply::Done,
             Err(reason) => Reply::Failed(reason),

@@ -12,13 +12,12 @@ use mesh_protocol::disclosure::Audience;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk, Usage};
-use mesh_protocol::wire::records::RecordKey;
 use mesh_store::Store;
 use mesh_supervisor::FinishedStep;
 
 use super::fingerprints::{Difference, Fingerprints, Project, Step};
 use super::packages;
-use crate::node::{find_by_node, members};
+use crate::node::members;
 use crate::record::Summary;
 use crate::views::statistics;
 use crate::{config, home};
@@ -117,7 +116,11 @@ pub(super) fn compare(store: &Store, root: &Path, thunk: &Thunk) -> Option<Colle
 
 /// Returns the name of a member that has the result of a thunk.
 pub(super) fn holder_of(thunk: ThunkName) -> Option<String> {
-    let (_, holder) = find_by_node(RecordKey::Reduction(thunk)).ok()??.reduction?;
+    let request = Request::FindStep(thunk, Box::new(config::audience().clone()));
+    let Reply::Whereabouts(found) = ask(&home::directory().ok()?, &request).ok()?? else {
+        return None;
+    };
+    let (_, holder) = found.reduction?;
     let known = members::peers().ok()?;
     let other = known.members.into_iter().find(|it| it.peer == holder);
     Some(other.map_or(known.name, |it| it.name))
