@@ -94,6 +94,32 @@ fn a_command_that_asks_for_the_age_of_files_runs_again() {
     check_reuse(&lines, false);
 }
 
+#[test]
+fn the_time_of_a_file_that_a_command_has_written_is_the_clock() {
+    let shown = [
+        "stat -c %y new",
+        "stat new",
+        "tar cf - new",
+        "tar -C . -czf - new",
+        "gzip -c new",
+        "gzip < new",
+        "ls -l new",
+        "find new -printf %T@",
+    ];
+    let unshown = [
+        "stat -c %s new",
+        "tar --mtime=@0 -cf - new",
+        "gzip -nc new",
+        "ls new",
+        "touch -d @5 new; tar cf - new",
+    ];
+    for (all, is_reused) in [(&shown[..], false), (&unshown[..], true)] {
+        let lines =
+            Vec::from_iter(all.iter().map(|it| format!("sort lines > new; {it} | cksum; rm new")));
+        check_reuse(&Vec::from_iter(lines.iter().map(String::as_str)), is_reused);
+    }
+}
+
 /// Returns the number of the first of four calls that is reused.
 fn first_reuse(mesh: &MeshHome, directory: &Path, words: &[&str]) -> Option<usize> {
     (1..=4).find(|_| {

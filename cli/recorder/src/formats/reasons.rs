@@ -76,6 +76,7 @@ const NONDETERMINISM: &[Variant<Nondeterminism>] = &[
     |it| Nondeterminism::Draw(it.into()),
     |it| Nondeterminism::RandomFile(it.into()),
     |it| Nondeterminism::Noise(it.into()),
+    |it| Nondeterminism::NewTime(it.into()),
     |it| Nondeterminism::Clock(Code::Argument(it.into())),
 ];
 

@@ -20,6 +20,9 @@ pub enum Nondeterminism {
     /// The probe has seen a script ask for the date.
     #[error("{0} reads the clock")]
     Clock(Code),
+    /// This program writes down the time at which the command has written a file.
+    #[error("{0} shows the time of a new file")]
+    NewTime(String),
     /// The report of another member has only this text, for which no variant is known.
     #[error("{0}")]
     Reported(String),

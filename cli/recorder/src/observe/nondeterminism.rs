@@ -29,6 +29,8 @@ struct Process {
     is_tool: bool,
     /// It is a shell, or its arguments name a file of the kernel. It does not read such a file just to adapt itself.
     is_asked: bool,
+    /// It writes down the times of files.
+    shows_times: bool,
     /// The file that it has executed. Not set for a copy of another process.
     file: Option<PathBuf>,
     /// Its script names env(1), which starts the real interpreter next.
@@ -94,8 +96,24 @@ impl NondeterminismFinder {
             kinds::is_shell(&program) || words.iter().any(|it| randomness::names_kernel_file(it));
         let awaits_interpreter = interpreter.is_some() && program == "env";
         self.threads.insert(pid, pid);
-        let process = Process { program, is_tool, is_asked, file: Some(file), awaits_interpreter };
+        let shows_times = randomness::shows_times(&program, words);
+        let process = Process {
+            program,
+            is_tool,
+            is_asked,
+            shows_times,
+            file: Some(file),
+            awaits_interpreter,
+        };
         self.processes.insert(pid, process);
+    }
+
+    /// Notes that a thread gets the time of a file that the command has just written, and so the time of the clock.
+    pub(super) fn use_new_time(&mut self, thread: Pid) {
+        let Process { program, shows_times, .. } = self.process(thread).clone();
+        if shows_times {
+            self.note(Nondeterminism::NewTime(program));
+        }
     }
 
     /// Notes a request for random bytes.

@@ -10,6 +10,7 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use mesh_frontend::loader_of;
 use mesh_protocol::disclosure::Environment;
@@ -68,6 +69,7 @@ pub(crate) struct Trace<S = NoSupplier> {
     /// Processes of mktemp(1), with the paths that they have created.
     unique: BTreeMap<Pid, Option<PathBuf>>,
     is_test: bool,
+    started: SystemTime,
     is_disturbed: bool,
     /// The result may depend on the files about the machine, and the sandbox lacks these.
     lacks_machine: bool,
@@ -105,6 +107,7 @@ impl<S: Supply> Trace<S> {
             foreign: BTreeMap::new(),
             unique: BTreeMap::new(),
             is_test,
+            started: SystemTime::now(),
             is_disturbed: false,
         };
         if is_test {
@@ -288,6 +291,7 @@ impl<S: Supply> Trace<S> {
         self.kernel.iter_mut().for_each(|it| it.look_at(&place));
         if system::effect_of(&place) == Effect::Seen {
             let profile = self.profiles.of(pid);
+            self.use_time(pid, &place, profile);
             // The content stands for the time by which Python accepts a compiled module.
             let is_source =
                 profile.times.are_reported() && system::is_source(&place) && place.is_file();
@@ -299,6 +303,18 @@ impl<S: Supply> Trace<S> {
             || access == Access::Content && place == *system::SHARED_MEMORY
         {
             self.files.forbid_reuse(Uncacheable::VolatileLookup(place));
+        }
+    }
+
+    /// Notes the use of a time that is no input, because the command itself has given it to a file.
+    fn use_time(&mut self, pid: Pid, place: &Path, profile: Profile) {
+        // Some file systems keep only every other second.
+        let is_new = |time: SystemTime| time + Duration::from_secs(2) >= self.started;
+        if profile.times >= Times::OfFiles
+            && self.files.is_own(place)
+            && fs::symlink_metadata(place).and_then(|it| it.modified()).is_ok_and(is_new)
+        {
+            self.nondeterminism.use_new_time(pid);
         }
     }
 
@@ -362,6 +378,9 @@ impl<S: Supply> Trace<S> {
             self.files.append(&place);
         }
         let writes = flags & libc::O_ACCMODE as u64 != libc::O_RDONLY as u64;
+        if !writes {
+            self.use_time(pid, &place, profile);
+        }
         let truncates = has(libc::O_TRUNC) && !is_new_only;
         // Otherwise the program would use the content, if there were any.
         let replacer = profile.replacer.filter(|_| is_new_only || truncates);
@@ -461,6 +480,9 @@ impl<S: Supply> Trace<S> {
             && let Some(place) = absolute(&input).filter(|it| it.is_file())
         {
             self.files.observe(&place, Access::Metadata, strictest);
+        }
+        if let Some(place) = absolute(&input).filter(|_| profile.times >= Times::OfFiles) {
+            self.use_time(pid, &place, profile);
         }
         self.profiles.set(pid, profile);
         let reads_inode_details = kinds::reads_inode_details(&name, arguments.get(1))

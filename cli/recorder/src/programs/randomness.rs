@@ -62,6 +62,45 @@ pub(crate) fn names_kernel_file(word: &[u8]) -> bool {
         .any(|path| ["/proc", "/sys"].iter().any(|top| std::path::Path::new(path).starts_with(top)))
 }
 
+/// Returns true if a repeatable tool with these arguments writes down the times of the files that it looks at.
+pub(crate) fn shows_times(program: &str, arguments: &[&[u8]]) -> bool {
+    let words = Vec::from_iter(arguments.iter().map(|word| String::from_utf8_lossy(word)));
+    let has_long =
+        |names: &[&str]| words.iter().any(|it| names.iter().any(|name| it.starts_with(name)));
+    let has_short = |letters: &[char]| {
+        words.iter().any(|it| it.starts_with('-') && !it.starts_with("--") && it.contains(letters))
+    };
+    let has_format = |letters: &[char]| {
+        let padding = |it: char| it.is_ascii_digit() || "-+#. ".contains(it);
+        let mut fields = words.iter().flat_map(|it| it.split('%').skip(1));
+        fields.any(|it| it.trim_start_matches(padding).starts_with(letters))
+    };
+    match program {
+        "tar" | "bsdtar" => {
+            // The first word needs no dash.
+            let is_key = words
+                .first()
+                .is_some_and(|it| !it.starts_with('-') && it.contains(['c', 'r', 'u']));
+            (is_key
+                || has_short(&['c', 'r', 'u'])
+                || has_long(&["--create", "--append", "--update"]))
+                && !has_long(&["--mtime"])
+        }
+        "cpio" => has_short(&['o']) || has_long(&["--create"]),
+        "zip" | "pr" => true,
+        "gzip" | "pigz" => {
+            !has_short(&['d', 'l', 'n', 't']) && !has_long(&["--no-name", "--decompress"])
+        }
+        "stat" => {
+            has_format(&['w', 'x', 'y', 'z', 'W', 'X', 'Y', 'Z'])
+                || words.iter().all(|it| !it.contains('%'))
+        }
+        "ls" => has_short(&['g', 'l', 'n', 'o']) || has_long(&["--full-time", "--format"]),
+        "find" => has_long(&["-ls", "-fls"]) || has_format(&['a', 'c', 't', 'A', 'B', 'C', 'T']),
+        _ => false,
+    }
+}
+
 /// Returns true if a repeatable tool with these words compares something with the current time.
 pub(crate) fn compares_with_clock(program: &str, words: &[&[u8]]) -> bool {
     // Options with a date count unless it is absolute. Others always count.
