@@ -38,6 +38,7 @@ use crate::observe::options::{RecordOptions, RecordingPlan, Role};
 use crate::observe::output::{Kept, print};
 use crate::observe::probe::Probe;
 use crate::observe::recording::{Recording, why_not_kept};
+use crate::observe::secrets::mark_copies;
 use crate::observe::trace::Trace;
 use crate::observe::waiting::{Exit, run_until};
 use crate::os::child::Signals;
@@ -350,6 +351,8 @@ impl Recorder {
         if repeat_changes(&manifest.changes, &self.store, self.host.as_deref()).is_err() {
             return Ok(None);
         }
+        let files = manifest.changes.iter().filter(|(_, change)| change.content().is_some());
+        mark_copies(&mut self.store.privacy().inquiry(), files.map(|(path, _)| Path::new(path)));
         // The files are there, whatever happens to the store.
         let _ = self.note_maker(lookup, &manifest, source);
         if let Some(end) = manifest.input_end {
@@ -584,6 +587,13 @@ impl Recorder {
         }
         let mut manifest =
             Manifest::new(&self.store, report.observed, report.changes, streams, (None, 0), usage)?;
+        if let Some(file) =
+            command.written_meanwhile(&manifest.changes).filter(|_| self.host.is_none())
+        {
+            let text =
+                format!("{} has changed meanwhile, so mesh does not replace it", file.display());
+            return Err(BuildError::new(mesh_store::ErrorKind::Data, text));
+        }
         self.pass_owners(source, &manifest);
         if let Err(error) = repeat_changes(&manifest.changes, &self.store, self.host.as_deref()) {
             // The command itself shows why.

@@ -171,11 +171,12 @@ impl fmt::Display for PrivateSources {
             let entry = entry.strip_prefix(root).unwrap_or(&entry).to_string_lossy();
             format!("{:?}", if entry.is_empty() { "." } else { &entry })
         }));
-        write!(
-            f,
-            "; to send {them} and what is made from {them}, add to {}: send.public = [{}]",
-            root.join(PROJECT_FILE).display(),
-            entries.join(", ")
-        )
+        let file = root.join(PROJECT_FILE);
+        // At the end of a file with tables, a dotted key would belong to the last one.
+        let has_tables = std::fs::read_to_string(&file)
+            .is_ok_and(|it| it.lines().any(|it| it.trim_start().starts_with('[')));
+        let key = if has_tables { " under [send]: public" } else { ": send.public" };
+        let (file, entries) = (file.display(), entries.join(", "));
+        write!(f, "; to send {them} and what is made from {them}, add to {file}{key} = [{entries}]")
     }
 }

@@ -51,7 +51,7 @@ impl Made {
 
     /// Records that a file is about to be written. Other processes learn of it if it `needs_record`.
     pub(super) fn announce(&self, file: &Path, needs_record: impl FnOnce() -> bool) {
-        if self.announced.lock().contains_key(file) {
+        if self.is_announced(file) {
             return;
         }
         let foreign = file.symlink_metadata().ok().filter(|it| !self.contains(file, it));
@@ -63,6 +63,10 @@ impl Made {
             self.write(file, &format!("{pid} {} {before}", name.hex()));
         }
         self.announced.lock().insert(file.to_owned(), before);
+    }
+
+    pub(super) fn is_announced(&self, file: &Path) -> bool {
+        self.announced.lock().contains_key(file)
     }
 
     /// Returns the announced files below a directory.

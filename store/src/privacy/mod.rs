@@ -10,7 +10,7 @@
 //! | way out | check |
 //! |---|---|
 //! | leases, look-ups, files on demand, jobs, results for the team, fingerprints | [`Inquiry::check`] |
-//! | records, copies and archives, which outlast their command | [`readers_of`](crate::Steps::readers_of)(crate::Store::readers_of) |
+//! | provider records, copies and archives, which outlast their command | [`readers_of`](crate::Steps::readers_of) |
 //!
 //! Non-goal: following data through programs that mesh has not started.
 
@@ -161,6 +161,11 @@ impl Privacy {
     /// Declares that this process builds, so that later commands know what the files that it writes were made from.
     pub fn begin_build(&self) {
         self.0.made.is_build.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true if work of this process has written a file, whose path has no links.
+    pub fn has_written(&self, file: &Path) -> bool {
+        self.0.made.is_announced(file)
     }
 
     /// Records that mesh has run the action that has made an object for a workspace.

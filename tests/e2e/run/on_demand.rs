@@ -45,6 +45,34 @@ fn members_share_a_result_as_long_as_their_files_agree() {
 }
 
 #[test]
+fn a_result_of_another_member_replaces_no_file_that_the_user_has_written_meanwhile() {
+    let (members, place) = (TestMesh::on_loopback(2), tempfile::tempdir().unwrap());
+    let (line, mark) = ("echo theirs > out; sleep 3", format!("MARK={}", place.path().display()));
+    let mut command =
+        elsewhere(members.home(0), place.path(), &["--env-only", "--env", &mark], line);
+    let running = command.stderr(std::process::Stdio::piped()).spawn().unwrap();
+    mesh_tests::wait_until("it runs", || {
+        mesh_tests::commands_with_env(&mark).iter().any(|it| it.starts_with("sleep"))
+    });
+    fs::write(place.path().join("out"), "mine").unwrap();
+    let done = finished(running.wait_with_output().unwrap());
+    assert!(done.code == Some(65) && done.stderr.contains("out has changed meanwhile"), "{done:?}");
+    assert_eq!(fs::read_to_string(place.path().join("out")).unwrap(), "mine");
+    // What was there before is replaced, also by several commands of one call.
+    let mut both = members.home(0).command([
+        "xargs",
+        "--remote-only",
+        "--env-only",
+        "echo {} > out",
+        ":::",
+        "1",
+        "2",
+    ]);
+    finished(both.current_dir(place.path()).output().unwrap()).ok();
+    assert_eq!(fs::read_to_string(place.path().join("out")).unwrap().len(), 2);
+}
+
+#[test]
 fn files_that_have_not_arrived_yet_look_as_they_do_here() {
     let mut homes = vec![MeshHome::new(), MeshHome::new()];
     homes.extend(MeshHome::ordinary());

@@ -13,7 +13,7 @@ use mesh_store::privacy::{Inquiry, Owners, PROJECT_FILE, Privacy, is_of_system, 
 use mesh_watch::process::ancestors::{ancestors, process_of, program_of};
 use mesh_watch::{Change, Pid, SystemCall};
 
-use super::secrets::SecretUsers;
+use super::secrets::{SecretUsers, mark_copies};
 use crate::os::paths::absolute;
 
 /// Programs, and the endings of the paths in which they keep only their own bookkeeping or login. Neither decides what they write.
@@ -37,6 +37,8 @@ pub struct Flows {
     readers: BTreeMap<Pid, Owners>,
     /// Files that each thread has opened for writing.
     written: BTreeMap<Pid, BTreeSet<PathBuf>>,
+    /// Those of threads that have ended.
+    left: BTreeSet<PathBuf>,
     /// Files that got a mark.
     marked: BTreeSet<PathBuf>,
     secrets: SecretUsers,
@@ -47,13 +49,14 @@ impl Flows {
     pub fn new(privacy: &Privacy, mut inquiry: Inquiry, common: Owners) -> Self {
         let common = inquiry.restricted(common);
         privacy.note_use(&common);
-        let (readers, written, marked) = Default::default();
+        let (readers, written, left, marked) = Default::default();
         Self {
             privacy: privacy.clone(),
             inquiry,
             common,
             readers,
             written,
+            left,
             marked,
             secrets: SecretUsers::new(),
         }
@@ -117,6 +120,12 @@ impl Flows {
         }
     }
 
+    /// Searches the files that an ended command has written for secrets.
+    pub(super) fn finish(&mut self) {
+        let written = BTreeSet::from_iter(self.written.values().flatten().chain(&self.left));
+        mark_copies(&mut self.inquiry, written.into_iter().map(PathBuf::as_path));
+    }
+
     /// Keeps a private file private, although a process is about to add to it.
     fn keep_content(&mut self, path: &Path) {
         if let Some(path) = absolute(path).filter(|it| it.is_file() && takes_marks(it)) {
@@ -144,7 +153,9 @@ impl Flows {
     }
 
     fn forget_ended(&mut self) {
-        self.written.retain(|pid, _| Path::new(&format!("/proc/{pid}")).exists());
+        let ended =
+            self.written.extract_if(.., |pid, _| !Path::new(&format!("/proc/{pid}")).exists());
+        self.left.extend(ended.flat_map(|(_, files)| files));
     }
 
     /// Returns the owners of the data that a thread may have.

@@ -20,7 +20,7 @@ mod profiles;
 mod python;
 pub(crate) mod recording;
 mod replacing;
-mod secrets;
+pub(crate) mod secrets;
 mod strangers;
 pub(crate) mod supply;
 pub(crate) mod trace;

@@ -271,5 +271,6 @@ fn listen(
         let _ = listener.allow(&notification);
     }
     trace.note_interruption(listener.take_interruption());
+    flows.finish();
     trace
 }

@@ -1,7 +1,7 @@
 //! Finds the processes that use a secret variable, so that what they write stays on this machine in any encoding.
 //!
-//! To read a variable needs no system call. A process counts if its arguments have the value, or if these, its script or a
-//! program of the project ask for the name.
+//! To read a variable needs no system call. A process counts if its arguments have the value, if these, its script or a
+//! program of the project ask for the name, or if it lists all variables.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -12,7 +12,7 @@ use memchr::memmem::find;
 use mesh_frontend::Inode;
 use mesh_protocol::disclosure::is_of_session;
 use mesh_store::files;
-use mesh_store::privacy::{self, Owners};
+use mesh_store::privacy::{self, Inquiry, Owners};
 use mesh_watch::Pid;
 
 use crate::model::system::is_installed;
@@ -71,8 +71,11 @@ impl SecretUsers {
         let code = code.and_then(|it| it.canonicalize().ok()).filter(|it| !is_installed(it));
         let code =
             code.and_then(|it| files::read(&it, SEARCHED_BYTES_MAX).ok()).unwrap_or_default();
+        let lists_all = ["env", "printenv"].contains(&&*name)
+            && words.iter().skip(1).all(|it| matches!(*it, b"" | b"-0" | b"--null"));
         let is_read = |it: &&String| {
-            name == "printenv" && words.contains(&it.as_bytes())
+            lists_all
+                || name == "printenv" && words.contains(&it.as_bytes())
                 || asks_for(&line, it)
                 || asks_for(&code, it)
         };
@@ -83,6 +86,20 @@ impl SecretUsers {
             owners.add(&Owners::of_variable(name));
         }
         Some(owners).filter(|it| !it.is_empty())
+    }
+}
+
+/// Marks those of the files of a command that contain a secret, which a later call may not have among its variables.
+pub(crate) fn mark_copies<'a>(inquiry: &mut Inquiry, files: impl Iterator<Item = &'a Path>) {
+    let Some(rule) = privacy::rule() else { return };
+    let secrets = rule.secrets([]).0;
+    for file in files.take_while(|_| !secrets.is_empty()) {
+        let content = files::read(file, SEARCHED_BYTES_MAX).unwrap_or_default();
+        for (_, name) in
+            secrets.iter().filter(|(value, _)| find(&content, value.as_bytes()).is_some())
+        {
+            inquiry.mark(file, &Owners::of_variable(name));
+        }
     }
 }
 

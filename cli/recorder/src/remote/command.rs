@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::codec::Message;
 use mesh_protocol::name::{Tag, ThunkName, ValueName};
@@ -17,6 +19,7 @@ use super::secrets::LeftBehind;
 use super::trees::Trees;
 use super::view::Query;
 use crate::formats::report::Report;
+use crate::model::change::{Change, Changes};
 use crate::model::command::RecordedCommand;
 use crate::model::footprint::Footprint;
 use crate::model::only_here::OnlyHere;
@@ -65,6 +68,8 @@ pub struct RemoteCommand {
     /// Files that it has in common with other commands, and the others whose contents it has received.
     pub(super) common: Arc<Common>,
     pub(super) files: BTreeSet<OsString>,
+    /// Time at which a run on this machine would have begun.
+    pub(super) planned: SystemTime,
     /// Set for an action.
     pub(super) trees: Option<Trees>,
 }
@@ -130,6 +135,23 @@ impl RemoteCommand {
         // After the comparison, so that only files are searched that this machine has.
         self.left_behind.check(&report.observed, self.is_test)?;
         Ok(report)
+    }
+
+    /// Returns a file that the command replaces, and that another program has written since it began. A run here might
+    /// have come first, and a further run would overwrite the file too.
+    pub(crate) fn written_meanwhile<'a>(&self, changes: &'a Changes) -> Option<&'a Path> {
+        let planned = self.planned.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let planned = (planned.as_secs().cast_signed(), i64::from(planned.subsec_nanos()));
+        let is_lost = |(file, change): &(&Path, &Change)| {
+            file.symlink_metadata()
+                .is_ok_and(|it| it.is_file() && (it.ctime(), it.ctime_nsec()) > planned)
+                && !system::is_python_cache(file)
+                && !self.store.privacy().has_written(file)
+                && change.content().is_none_or(|new| {
+                    !self.store.hash_file(file).is_ok_and(|it| it.name.digest() == new)
+                })
+        };
+        changes.iter().map(|(path, change)| (Path::new(path), change)).find(is_lost).map(|it| it.0)
     }
 
     /// Replaces the observations of a report by those of this machine, if they are the same.

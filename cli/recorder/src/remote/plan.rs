@@ -227,6 +227,7 @@ impl RemotePlanner {
             left_behind,
             common,
             files: own.contents.into_keys().collect(),
+            planned: std::time::SystemTime::now(),
             trees,
         })
     }

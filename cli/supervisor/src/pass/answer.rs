@@ -130,6 +130,9 @@ impl Answerer<'_> {
             Ok((self.require_executor(planned)?, parts))
         };
         let planned = plan(&call);
+        if let Err(Refusal::Local(reason)) = &planned {
+            self.pass.note_copied_secret(reason);
+        }
         if matches!(planned, Err(Refusal::Local(LocalReason::StandardInput)))
             && let Some(text) = stdin::peek(&streams[0], self.pass.input)
         {

@@ -4,7 +4,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mesh_frontend::{Call, FileSource, Files, PlannedThunk, ReadError};
+use mesh_frontend::{Call, FileSource, Files, LocalReason, PlannedThunk, ReadError};
+use mesh_protocol::disclosure::Withheld;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::thunk::Thunk;
 use mesh_recorder::flows::mark_unwatched;
@@ -40,6 +41,15 @@ impl Pass {
         files.1.lock().iter().for_each(|file| _ = owners.add(&inquiry.of_path(file)));
         let owners = mark_unwatched(&mut inquiry, &call.working_directory, &call.arguments, owners);
         self.context.flows.lock().receive(pid, &owners);
+    }
+
+    /// Remembers that a file has a secret, which a later build may not have among its variables.
+    pub(super) fn note_copied_secret(&self, reason: &LocalReason) {
+        if let LocalReason::Withheld(Withheld::Copied { place, name }) = reason
+            && Path::new(place).is_absolute()
+        {
+            self.context.store.privacy().inquiry().mark(place.as_ref(), &Owners::of_variable(name));
+        }
     }
 
     /// Returns the owners of what a call has besides the inputs of its thunk.
