@@ -21,8 +21,8 @@ fn a_node_logs_members_leases_and_pauses_only_on_request() {
     members.node(0).wait_for_line("attic connected");
     let thunk = script(&shell(members.home(0)), "echo > /out", json!({}));
     members.home(0).run_with(["force", "--slots", "0", "-"], format!("{thunk}\n").as_bytes()).ok();
-    node.wait_for_line(" INFO mesh_node::leasing::worker: a lease started peer=");
-    node.wait_for_line(" INFO mesh_node::leasing::worker: a lease succeeded peer=");
+    node.wait_for_line(" INFO mesh_node_work::leasing::worker: a lease started peer=");
+    node.wait_for_line(" INFO mesh_node_work::leasing::worker: a lease succeeded peer=");
     worker.ok(["pause"]);
     node.wait_for_line(" INFO mesh_node::owner: sharing paused reason=paused by its owner");
     worker.ok(["resume"]);
