@@ -19,7 +19,7 @@ use crate::commands::actions::bazel;
 use crate::config::{BuildFlags, BuildSettings};
 use crate::environment::{self, TICKET_VARIABLE};
 use crate::error::CliError;
-use crate::views::closing;
+use crate::views::summary_text;
 use crate::{exit, home, programs, stderr};
 
 /// Use that work makes of sockets with a path.
@@ -111,8 +111,8 @@ pub(crate) fn adapt(command: &mut Command, start: &Path) -> Result<Option<TempDi
         drop(place);
         return bazel::exec(&args.words);
     }
-    // Scripts read the closing line of a build. Without sockets, mesh could not forward signals while it waits.
-    if sockets == Sockets::Server && !confinement.lacks_sockets && !closing::is_for_people() {
+    // Scripts read the summary line of a build. Without sockets, mesh could not forward signals while it waits.
+    if sockets == Sockets::Server && !confinement.lacks_sockets && !summary_text::is_for_people() {
         keep_here(command, false);
         return Ok(place);
     }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use mesh_node_net::in_place::in_place;
-use mesh_node_work::testimonies::Testimonies;
+use mesh_node_work::endorsements::Endorsements;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::lease;
 use mesh_protocol::sched::policy_name::PolicyNames;
@@ -191,7 +191,7 @@ pub struct Node {
     submissions: Submissions,
     watchers: Watchers,
     deputies: Deputies,
-    testimonies: Testimonies,
+    endorsements: Endorsements,
     swarm: SwarmHandle,
     own: PeerId,
     owner: SharingController,
@@ -230,7 +230,7 @@ impl Node {
         })?;
         let platform = Platform::host().ok_or(NodeError::Platform)?;
         let key = membership.key().clone();
-        let standing = membership.standing_file();
+        let reputation = membership.reputation_file();
         let profile = Profile {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             // A node without an engine claims nothing.
@@ -283,18 +283,18 @@ impl Node {
             slots: if can_isolate { slots } else { 0 },
             policy: lease::LeasePolicy {
                 isolation: options.min_isolation,
-                ..options.policies.make(chance())
+                ..options.policies.make(random_seed())
             },
-            seed: chance(),
+            seed: random_seed(),
             check_permille: options.check_permille,
             watcher: Box::new(log),
         };
-        let (testimonies, testimony) = Testimonies::start(handle.clone(), Arc::clone(&network));
+        let (endorsements, endorsement) = Endorsements::start(handle.clone(), Arc::clone(&network));
         let oversight = Oversight {
             swarm: handle.clone(),
-            file: standing,
+            file: reputation,
             summarize: options.summarize,
-            testimony,
+            endorsement,
         };
         let leasing = Leasing::start_with(parts, Some(oversight));
         tokio::spawn(crate::speed::follow(speed, leasing.speed_setter()));
@@ -331,7 +331,7 @@ impl Node {
             submissions,
             watchers,
             deputies,
-            testimonies,
+            endorsements,
             swarm: handle,
             own,
             owner,
@@ -486,7 +486,7 @@ impl Node {
             NetworkEvent::Connected(peer) => {
                 let others = self.connected.fetch_add(1, Ordering::Relaxed) + 1;
                 self.cache.connected(peer, others);
-                self.testimonies.send(peer);
+                self.endorsements.send(peer);
                 self.deputies.on_arrival();
                 self.leasing.deliver(NetworkEvent::Connected(peer)).await;
                 let name = self.swarm.name_of(peer).unwrap_or_else(|| "unnamed".to_owned());
@@ -557,8 +557,8 @@ impl Node {
                 self.watchers.serve_follower(peer, stream);
                 None
             }
-            Service::Standing => {
-                self.testimonies.receive(peer, stream, &self.leasing);
+            Service::Reputation => {
+                self.endorsements.receive(peer, stream, &self.leasing);
                 None
             }
             Service::Cache => {
@@ -613,7 +613,7 @@ async fn publish_store(cache: TeamCache) {
 }
 
 /// Returns a different number each time.
-fn chance() -> u64 {
+fn random_seed() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! Goals: a repeated result is the one that the command would have now, and an unknown command behaves exactly as
-//! without mesh. Reuse needs a [`Ground`]. Non-goals: commands that depend on extended attributes.
+//! without mesh. Reuse needs a [`ReuseReason`]. Non-goals: commands that depend on extended attributes.
 //!
 //! A layer imports only from earlier rows, and no files import each other in a ring. The tidy test reads this table.
 //!
@@ -47,9 +47,9 @@ pub use model::block::InputBlock;
 pub use model::command::RecordedCommand;
 pub use model::fact::{Evidence, HostDependency};
 pub use model::footprint::{Footprint, Use};
-pub use model::ground::Ground;
 pub use model::nondeterminism::{Code, Nondeterminism};
 pub use model::only_here::OnlyHere;
+pub use model::reuse_reason::ReuseReason;
 pub use model::system::is_time_zone;
 pub use model::uncacheable::{SandboxLimit, Uncacheable};
 pub use model::unshared::{Difference, Refusal, Unshareable, Unshared};
@@ -73,7 +73,7 @@ pub use remote::summary::summarize;
 pub use replay::end::RecordedEnd;
 pub use replay::inputs::{ChangedInput, InputChecker, Inputs, SectionInputs, Traces};
 pub use replay::key::Keys;
-pub use replay::maker::{Maker, Source, Standing};
+pub use replay::maker::{Assessment, Maker, Source};
 pub use replay::outlines::Outlines;
 pub use replay::variables::{ChangedVariables, VariableFingerprints};
 pub use trust::chosen_names::chosen_names;

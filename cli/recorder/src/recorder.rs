@@ -45,11 +45,11 @@ use crate::os::child::Signals;
 use crate::os::descriptors::{Input, foreign_descriptors, uncacheable_by_streams};
 use crate::remote::command::{RemoteCommand, RemoteResult};
 use crate::replay::changes::repeat_changes;
+use crate::replay::declarations::Declarations;
 use crate::replay::end::RecordedEnd;
-use crate::replay::grounds::Declarations;
 use crate::replay::inputs::Inputs;
 use crate::replay::key::Keys;
-use crate::replay::maker::{Maker, Source, Standing};
+use crate::replay::maker::{Assessment, Maker, Source};
 use crate::replay::memo::Manifests;
 use crate::team::commands::SharedCommand;
 use crate::team::exchange::Exchange;
@@ -325,7 +325,7 @@ impl Recorder {
         let found = found.filter(|manifest| manifest.code == 0 || options.remembers_failure);
         let is_known = found.is_some();
         let declarations = lookup.declarations();
-        let found = found.filter(|it| declarations.ground(&it.observed.facts).is_ok());
+        let found = found.filter(|it| declarations.reason(&it.observed.facts).is_ok());
         let of_team = || {
             // The runs of this machine count more.
             (!is_known).then_some(())?;
@@ -428,7 +428,7 @@ impl Recorder {
         Ok(manifest)
     }
 
-    /// Adds a new result to the memo, and shares it if it has a ground. `end` gets the reasons against either.
+    /// Adds a new result to the memo, and shares it if it has a reason for reuse. `end` gets the reasons against either.
     fn keep(
         &self,
         lookup: &Lookup<'_>,
@@ -452,8 +452,8 @@ impl Recorder {
             }
             None => {
                 facts.insert(Fact::Steady);
-                // A result without a ground still predicts the files of the next run.
-                end.uncacheable = declarations.ground(facts).err();
+                // A result without a reason for reuse still predicts the files of the next run.
+                end.uncacheable = declarations.reason(facts).err();
                 is_shared &= end.uncacheable.is_none();
             }
         }
@@ -488,13 +488,13 @@ impl Recorder {
     }
 
     /// Compares the results of the command that has made a file.
-    pub fn standing(&self, maker: &Maker, file: &Path) -> Standing {
-        self.standing_with(maker, file, &[])
+    pub fn assessment(&self, maker: &Maker, file: &Path) -> Assessment {
+        self.assessment_with(maker, file, &[])
     }
 
     /// Does the same for a user who has named further repeatable programs.
-    pub fn standing_with(&self, maker: &Maker, file: &Path, repeatable: &[String]) -> Standing {
-        maker.standing(&self.store, &self.manifests, file, repeatable)
+    pub fn assessment_with(&self, maker: &Maker, file: &Path, repeatable: &[String]) -> Assessment {
+        maker.assessment(&self.store, &self.manifests, file, repeatable)
     }
 
     /// Removes the results of a command, so that its next call runs, whatever other members know. Returns their number.

@@ -90,7 +90,7 @@ impl<T: Send + 'static> Runner<T> {
             elsewhere.predict(&self.recorder, (&task.command, task.options), &task.items);
         let prediction =
             Prediction { is_final: true, ..prediction.map_err(|it| failed(&it, None))? };
-        // Nobody can offer it again if it turns out to depend on chance.
+        // Nobody can offer it again if it turns out to depend on randomness.
         let options = RecordOptions { is_new: true, ..task.options };
         let planned = elsewhere.plan(task.command, &prediction, options);
         let planned = planned.map_err(|reason| failed(&reason, None))?;

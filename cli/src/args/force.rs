@@ -26,7 +26,7 @@ pub(crate) struct ForceArgs {
     /// Continue with thunks that do not depend on a failed one (the default with -)
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) keep_going: Option<bool>,
-    /// Print neither progress nor the closing line
+    /// Print neither progress nor the summary line
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) quiet: Option<bool>,
 }

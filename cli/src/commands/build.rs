@@ -23,7 +23,7 @@ use crate::store::{open_store, with_store};
 use crate::text::counted;
 use crate::ui::{BuildConsole, Verbosity};
 use crate::views::report::{Ahead, BuildFacts};
-use crate::views::{Account, Ending, closing};
+use crate::views::{Account, Ending, summary_text};
 use crate::{call_service, exit, history, home, stderr};
 
 /// Maximum number of times that a build begins again because results were withdrawn.
@@ -168,7 +168,7 @@ fn run(
         }
         repeats -= 1;
         // That volunteer may have been the only worker.
-        options.resources.elsewhere = Offload::Rest;
+        options.resources.elsewhere = Offload::Overflow;
     }
 }
 
@@ -244,16 +244,16 @@ fn run_once(
     }
     let is_shown = !settings.quiet.value || work.report.is_some();
     let idle = is_shown.then(|| idle_cause(options, jobs, &summary, &ended)).flatten();
-    // Scripts read the closing line from the end of the output.
+    // Scripts read the summary line from the end of the output.
     if let Some(cause) = &idle {
         console.note(format_args!("hint: {cause}"));
     }
-    let mut lines = closing::lines(&summary, ended.code, &summary);
+    let mut lines = summary_text::lines(&summary, ended.code, &summary);
     if options.mode == ExecutionMode::OnUse
         && summary.unfinished > 0
         && ended.code == Some(exit::SUCCESS)
     {
-        let noun = if closing::is_for_people() { "step" } else { "thunk" };
+        let noun = if summary_text::is_for_people() { "step" } else { "thunk" };
         let steps = counted(summary.unfinished, noun);
         lines.insert(
             1,
@@ -345,7 +345,7 @@ fn idle_cause(
         return None;
     }
     let facts = Circumstances {
-        own_slots: if options.resources.elsewhere == Offload::Rest {
+        own_slots: if options.resources.elsewhere == Offload::Overflow {
             options.resources.slots
         } else {
             0

@@ -9,7 +9,7 @@ use mesh_node::control::{
     with_home_locked,
 };
 use mesh_node::leasing::JobEvent;
-use mesh_node::net::membership::{Membership, MembershipError, Standing, now_s};
+use mesh_node::net::membership::{Membership, MembershipError, Validity, now_s};
 use mesh_node::net::swarm::{JoinState, certificate_warning};
 use mesh_node::node::NodeEvent;
 use mesh_protocol::limits;
@@ -333,9 +333,9 @@ fn membership(
     };
     let is_repaired = ticket.map_or(Ok(false), |ticket| known.repair(ticket, new_name, now_s))?;
     known.renew_own(now_s);
-    match known.standing(now_s) {
-        standing @ Standing::Expired(_) if !is_repaired => Err(MembershipError::Expired(
-            certificate_warning(standing, None, now_s).unwrap_or_default(),
+    match known.validity(now_s) {
+        validity @ Validity::Expired(_) if !is_repaired => Err(MembershipError::Expired(
+            certificate_warning(validity, None, now_s).unwrap_or_default(),
         )),
         _ => Ok(Some(known)),
     }

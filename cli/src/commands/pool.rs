@@ -96,7 +96,7 @@ pub(super) fn options(
         // With one job, each command may depend on the previous one.
         _ if is_local || args.network || args.jobs == Some(Jobs::Exactly(1)) => Reach::Here,
         true => Reach::All,
-        false => Reach::Rest,
+        false => Reach::Overflow,
     };
     if reach == Reach::All && members::peers().is_err_and(|it| it.code() == exit::UNAVAILABLE) {
         stderr::note!(

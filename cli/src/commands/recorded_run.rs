@@ -14,7 +14,7 @@ use crate::config::BuildSettings;
 use crate::error::CliError;
 use crate::record::{Setting, Summary, Unit};
 use crate::text::counted;
-use crate::views::{Account, closing};
+use crate::views::{Account, summary_text};
 use crate::{exit, home, stderr};
 
 pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
@@ -81,7 +81,7 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
             None => ("ran here".to_owned(), "1 run, 0 reused".to_owned()),
         };
         let seconds = summary.elapsed.as_secs_f64();
-        stderr::write_line(match closing::is_for_people() {
+        stderr::write_line(match summary_text::is_for_people() {
             true => format!("mesh: 1 command in {seconds:.1} s: {place}"),
             false => format!("mesh: 1 command, {counts}, {seconds:.1} s"),
         });

@@ -22,7 +22,7 @@ use crate::output::print_bytes;
 use crate::record::summary::{Counts, Unit};
 use crate::text::{escaped, line_of};
 use crate::ui::{JobLine, Verbosity};
-use crate::views::closing;
+use crate::views::summary_text;
 use crate::{exit, output, stderr};
 
 /// Maximum exit code that counts failures, as in GNU parallel.
@@ -64,7 +64,7 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
         return Ok(exit::SUCCESS);
     }
     account.list_in(options.home.clone());
-    if xargs.has_slots() && options.policy.reach == Reach::Rest {
+    if xargs.has_slots() && options.policy.reach == Reach::Overflow {
         // A slot stands for something of this machine, such as a port or a GPU.
         options.policy.reach = Reach::Here;
     }
@@ -94,7 +94,7 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
     });
     let summary = account.finish(store, code.as_ref().map_or_else(CliError::code, |code| *code))?;
     if !args.quiet && code.is_ok() {
-        let lines = closing::of_commands(&summary, code.as_ref().ok().copied());
+        let lines = summary_text::of_commands(&summary, code.as_ref().ok().copied());
         super::pool::note_all(lines.into_iter().chain(withheld));
     }
     code

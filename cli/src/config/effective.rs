@@ -182,7 +182,7 @@ impl BuildSettings {
         // Thunks that have to run here in the end, and the build's own commands, may use all cores.
         let (slots, elsewhere) = match self.slots.value {
             0 => (cores(), Offload::All),
-            slots => (slots, Offload::Rest),
+            slots => (slots, Offload::Overflow),
         };
         ExecutionResources { slots, mesh: !self.local.value, elsewhere, prefer: None }
     }

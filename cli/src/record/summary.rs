@@ -1,4 +1,4 @@
-//! The totals of a session, and the closing line of a build that scripts read.
+//! The totals of a session, and the summary line of a build that scripts read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -24,7 +24,7 @@ const TOOLS_KEPT: usize = 100;
 /// Maximum number of distinct reasons of each kind that are kept.
 const REASONS_KEPT: usize = 200;
 
-/// Maximum number of reasons for local calls after the closing line.
+/// Maximum number of reasons for local calls after the summary line.
 const REASONS_SHOWN: usize = 3;
 
 /// Width of these lines: 80 columns without `mesh: `, and without the last column.
@@ -304,7 +304,7 @@ impl Summary {
         entry_within(&mut self.tools, tool, TOOLS_KEPT)
     }
 
-    /// Returns the lines that follow the closing line: why steps stayed on this machine, or came back to it.
+    /// Returns the lines that follow the summary line: why steps stayed on this machine, or came back to it.
     pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = self.local_reasons();
         if self.unit == Unit::Thunks && self.commands.elsewhere > 0 {
@@ -401,7 +401,7 @@ impl Summary {
     }
 }
 
-/// Formats the closing line: `352 thunks, 340 run, 12 reused, 0 local, 38.2 s`. Scripts rely on its first and its last
+/// Formats the summary line: `352 thunks, 340 run, 12 reused, 0 local, 38.2 s`. Scripts rely on its first and its last
 /// two figures, so that further ones stand between them.
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -460,7 +460,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_closing_line_omits_counts_that_are_zero() {
+    fn the_summary_line_omits_counts_that_are_zero() {
         let mut summary = Summary {
             thunks: 352,
             executed: 340,

@@ -115,8 +115,8 @@ fn new() -> Record {
     Record::new(Instant::now(), BUILD)
 }
 
-/// Returns the closing line without the time.
-fn closing(state: &mut Record) -> String {
+/// Returns the summary line without the time.
+fn summary_of(state: &mut Record) -> String {
     let line =
         state.close(state.began + Duration::from_secs(1), &mut Speeds::default()).to_string();
     line.strip_suffix(", 1.0 s").expect(&line).to_owned()
@@ -136,7 +136,7 @@ fn a_chain_counts_tool_calls_and_not_names() {
         }
         world.build(&mut state, &[b]);
         assert_eq!(state.total(), 2);
-        assert_eq!(closing(&mut state), "2 thunks, 2 run, 0 reused, 0 local");
+        assert_eq!(summary_of(&mut state), "2 thunks, 2 run, 0 reused, 0 local");
         assert_eq!(state.counts().cpu_time, Span::from_us(14));
 
         let mut again = new();
@@ -144,7 +144,7 @@ fn a_chain_counts_tool_calls_and_not_names() {
         again.plan(b, "link a");
         world.build(&mut again, &[a, b]);
         assert_eq!(again.total(), 2);
-        assert_eq!(closing(&mut again), "2 thunks, 0 run, 2 reused, 0 local");
+        assert_eq!(summary_of(&mut again), "2 thunks, 0 run, 2 reused, 0 local");
     }
 }
 
@@ -157,14 +157,14 @@ fn tool_calls_that_become_the_same_step_run_once() {
     let mut state = new();
     world.build(&mut state, &[b1, b2]);
     assert_eq!(state.total(), 4);
-    assert_eq!(closing(&mut state), "4 thunks, 3 run, 1 reused, 0 local");
+    assert_eq!(summary_of(&mut state), "4 thunks, 3 run, 1 reused, 0 local");
 
     // In the next build, another a writes the same bytes, and the memo has b under the name with values.
     let a3 = world.thunk("a3", None);
     let b3 = world.thunk("b", Some(a3));
     let mut next = new();
     world.build(&mut next, &[b3]);
-    assert_eq!(closing(&mut next), "2 thunks, 1 run, 1 reused, 0 local");
+    assert_eq!(summary_of(&mut next), "2 thunks, 1 run, 1 reused, 0 local");
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn a_thunk_that_is_planned_and_also_substituted_counts_as_two_tool_calls() {
         let mut state = new();
         order.iter().for_each(|name| state.plan(*name, "link a"));
         world.build(&mut state, &order);
-        assert_eq!(closing(&mut state), "3 thunks, 2 run, 1 reused, 0 local");
+        assert_eq!(summary_of(&mut state), "3 thunks, 2 run, 1 reused, 0 local");
         // Planned after the build: it counts as reused at once.
         let mut late = new();
         world.memo.clear();
@@ -205,7 +205,7 @@ fn failures_count_and_their_dependents_do_not() {
     let mut state = new();
     world.build(&mut state, &[after, shaky]);
     assert_eq!(state.total(), 3);
-    assert_eq!(closing(&mut state), "2 thunks, 0 run, 0 reused, 2 failed, 2 retried, 0 local");
+    assert_eq!(summary_of(&mut state), "2 thunks, 0 run, 0 reused, 2 failed, 2 retried, 0 local");
     let reasons = &state.counts().retries;
     assert_eq!(*reasons, [Retry { reason: "it broke".to_owned(), count: 2 }]);
 }
@@ -219,14 +219,14 @@ fn a_result_from_the_memo_counts_once() {
     state.plan(a, "cc a.c");
     state.reuse(a);
     world.build(&mut state, &[a]);
-    assert_eq!(closing(&mut state), "1 thunk, 0 run, 1 reused, 0 local");
+    assert_eq!(summary_of(&mut state), "1 thunk, 0 run, 1 reused, 0 local");
 
     // After the run of the substituted thunk, the memo also has the result under the original name.
     let b = world.thunk("b", Some(a));
     let mut state = new();
     world.build(&mut state, &[b]);
     state.reuse(b);
-    assert_eq!(closing(&mut state), "2 thunks, 1 run, 1 reused, 0 local");
+    assert_eq!(summary_of(&mut state), "2 thunks, 1 run, 1 reused, 0 local");
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn a_thunk_that_runs_again_at_its_own_path_counts_once() {
     let (name, _) = thunk.encode().unwrap();
     world.thunks.insert(name, Arc::new(thunk));
     let relocation = Arc::new(Relocation::of("/p/q".parse().unwrap()).unwrap());
-    for closing_line in [
+    for summary_line in [
         "1 thunk, 1 run, 0 reused, 1 path-bound, 0 local",
         // Only the result of the relocated variant is known.
         "1 thunk, 1 run, 0 reused, 1 path-bound, 0 local",
@@ -288,7 +288,7 @@ fn a_thunk_that_runs_again_at_its_own_path_counts_once() {
         state.plan(name, "cc a.c");
         let first = Input::Relocatable(name, Arc::clone(&relocation));
         world.build_after(&mut state, &[name], vec![Input::Slots(1), first]);
-        assert_eq!((state.total(), &*closing(&mut state)), (1, closing_line));
+        assert_eq!((state.total(), &*summary_of(&mut state)), (1, summary_line));
         world.memo.remove(&name);
     }
 }

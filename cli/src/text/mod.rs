@@ -79,7 +79,7 @@ pub(crate) fn duration(ms: u64) -> String {
 }
 
 /// Formats a saving as `12m31s` or `-4s`. It has no space, so that the elapsed time stays the only number before ` s` in
-/// a closing line.
+/// a summary line.
 pub(crate) fn saving_text(saved_ms: i64) -> String {
     let sign = if saved_ms <= -1000 { "-" } else { "" };
     match saved_ms.unsigned_abs() / 1000 {

@@ -30,7 +30,7 @@ use ticker::Ticker;
 
 use crate::record::Summary;
 use crate::text::{escaped, inert};
-use crate::views::{Account, closing};
+use crate::views::{Account, summary_text};
 
 /// Interval between lines of progress where there is no live block.
 const LINE_EVERY: Duration = Duration::from_secs(5);
@@ -171,9 +171,9 @@ impl BuildConsole {
         self.0.note(text);
     }
 
-    /// Writes the closing line of a session that has forced thunks.
+    /// Writes the summary line of a session that has forced thunks.
     pub(crate) fn sum_up(&self, summary: &Summary, code: u8) {
-        closing::lines(summary, Some(code), summary).iter().for_each(|line| self.note(line));
+        summary_text::lines(summary, Some(code), summary).iter().for_each(|line| self.note(line));
     }
 
     /// Hides the block while `work` writes whole lines to standard output.

@@ -1,13 +1,13 @@
 //! The views of a session's [`Record`]: its report, its trace, its timeline for `mesh top` and the dashboard, and its part
 //! of the statistics. [`crate::ui`] shows its progress.
 
-pub(crate) mod closing;
 mod lease_times;
 mod live;
 pub(crate) mod report;
 mod rows;
 mod sent;
 pub(crate) mod statistics;
+pub(crate) mod summary_text;
 pub(crate) mod team_use;
 pub(crate) mod timeline;
 mod trace;
@@ -23,10 +23,10 @@ use mesh_protocol::name::ThunkName;
 use mesh_store::Store;
 use parking_lot::Mutex;
 
-use self::closing::Closing;
 use self::live::Live;
 use self::report::{BuildFacts, Report, Traffic, check_destinations};
 use self::sent::{Sent, SentLedger};
+use self::summary_text::SummaryText;
 use self::timeline::{TimelineWriter, Totals};
 use self::trace::Trace;
 use crate::args::WorkArgs;
@@ -190,8 +190,8 @@ impl Account {
         let build = ending.build.unwrap_or_default();
         let totals = Totals::of(summary);
         if let Some(timeline) = &mut books.timeline {
-            let mut notes =
-                Closing::new(summary, ending.code).logged(books.record.setting.has_single_calls);
+            let mut notes = SummaryText::new(summary, ending.code)
+                .logged(books.record.setting.has_single_calls);
             notes.extend(build.idle.as_ref().map(ToString::to_string));
             timeline.add_causes(&ending.causes);
             timeline.finish(ending.code, totals, &notes);

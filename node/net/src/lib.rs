@@ -68,8 +68,8 @@ pub enum Service {
     Relay,
     /// Reports for users who watch the pool ([`mesh_protocol::wire::activity`]).
     Activity,
-    /// The standing of volunteers ([`mesh_protocol::wire::standing`]).
-    Standing,
+    /// The reputation of volunteers ([`mesh_protocol::wire::reputation`]).
+    Reputation,
     /// Tickets that an admin shares with its deputies ([`mesh_protocol::wire::admission::SharedTickets`]).
     Tickets,
 }

@@ -70,7 +70,7 @@ const CHANNELS: [(Channel, &str); 15] = [
     (Channel::Service(Service::Variables), "variables"),
     (Channel::Service(Service::Relay), "relay"),
     (Channel::Service(Service::Activity), "activity"),
-    (Channel::Service(Service::Standing), "standing"),
+    (Channel::Service(Service::Reputation), "standing"),
     (Channel::Service(Service::Tickets), "tickets"),
     (Channel::Roster, "roster"),
     (Channel::Probe, "probe"),

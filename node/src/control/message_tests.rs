@@ -7,9 +7,9 @@ use std::fmt::Write as _;
 
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::sched::burst::Backlog;
-use mesh_protocol::sched::custody::OutputPolicy;
 use mesh_protocol::sched::failover::{Group, Vote};
 use mesh_protocol::sched::force::FailureClass;
+use mesh_protocol::sched::kept_outputs::OutputPolicy;
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::sharing::SharingLimit;

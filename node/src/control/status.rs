@@ -8,7 +8,7 @@ use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::policy_name::PolicyNames;
-use mesh_protocol::sched::reputation::Fault;
+use mesh_protocol::sched::reliability::Fault;
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
@@ -206,11 +206,11 @@ fn peers(node: &Node, status: &leasing::LeasingStatus) -> Vec<PeerStatus> {
     named.filter(|it| it.name.is_some() || it.suspicion.is_some()).collect()
 }
 
-fn fault_text(Fault { steps, rest }: Fault) -> String {
+fn fault_text(Fault { steps, quarantine }: Fault) -> String {
     let steps = if steps == 1 { "a step".to_owned() } else { format!("{steps} steps") };
-    let next = match rest {
+    let next = match quarantine {
         Span::ZERO => "it gets one at a time until one succeeds".to_owned(),
-        rest => format!("it rests for {} s", rest.ms().div_ceil(1000)),
+        quarantine => format!("it gets no work for {} s", quarantine.ms().div_ceil(1000)),
     };
     format!("it failed {steps} that other machines passed; {next}")
 }

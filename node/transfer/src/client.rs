@@ -11,7 +11,7 @@ use mesh_protocol::codec::{CodecError, Message};
 use mesh_protocol::limits;
 use mesh_protocol::outboard;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::sched::forwarding::{ForwarderEnd, Lines};
+use mesh_protocol::sched::forwarding::{ForwarderEnd, NetworkLinks};
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::forwarding::{Ask, Notice, Referral, Role};
 use mesh_protocol::wire::transfer::{Answer, AnswerPart, AnswerTracker, Encoding, Want};
@@ -82,7 +82,7 @@ pub(super) struct TransferClient {
     network: Arc<dyn Network>,
     traffic: Arc<Ledger>,
     idle: KeptStreams<Target>,
-    lines: Mutex<Lines>,
+    links: Mutex<NetworkLinks>,
     start: Instant,
     permits: Semaphore,
     /// Permits of each peer with running requests.
@@ -114,8 +114,8 @@ impl TransferClient {
     pub(super) fn new(network: Arc<dyn Network>, traffic: Arc<Ledger>) -> Self {
         let permits = Semaphore::new(limits::TRANSFER_STREAMS);
         let idle = KeptStreams::new(limits::TRANSFER_KEPT);
-        let (lines, of_peers) = Default::default();
-        Self { network, traffic, idle, lines, start: Instant::now(), permits, of_peers }
+        let (links, of_peers) = Default::default();
+        Self { network, traffic, idle, links, start: Instant::now(), permits, of_peers }
     }
 
     pub(super) fn own(&self) -> PeerId {
@@ -126,19 +126,19 @@ impl TransferClient {
         Time::ZERO + self.start.elapsed().into()
     }
 
-    /// See [`Lines::role_of`].
+    /// See [`NetworkLinks::role_of`].
     pub(super) fn role_of(&self, origin: PeerId, failed: &BTreeSet<PeerId>) -> Option<Role> {
-        self.lines.lock().role_of(self.now(), origin, failed)
+        self.links.lock().role_of(self.now(), origin, failed)
     }
 
-    /// See [`Lines::needs_sample`].
+    /// See [`NetworkLinks::needs_sample`].
     pub(super) fn needs_sample(&self, origin: PeerId) -> bool {
-        self.lines.lock().needs_sample(origin)
+        self.links.lock().needs_sample(origin)
     }
 
-    /// See [`Lines::patience`].
+    /// See [`NetworkLinks::patience`].
     pub(super) fn patience(&self, origin: PeerId, bytes: u64) -> Span {
-        self.lines.lock().patience(origin, bytes)
+        self.links.lock().patience(origin, bytes)
     }
 
     /// Records the end of a request to a forwarder.
@@ -148,7 +148,7 @@ impl TransferClient {
             Some(AskError::Network(_)) => ForwarderEnd::Unreachable,
             Some(_) => ForwarderEnd::Failed,
         };
-        self.lines.lock().record_forwarder(self.now(), forwarder, end);
+        self.links.lock().record_forwarder(self.now(), forwarder, end);
     }
 
     /// Sends a request, and waits for the beginning of the answer.
@@ -252,7 +252,7 @@ impl<'a> PendingAnswer<'a> {
     pub(super) fn end(self) {
         if let (true, (asked, Some(first))) = (self.expected.is_complete(), self.times) {
             let (peer, whole) = (self.target.0, asked.elapsed().into());
-            self.client.lines.lock().record_answer(peer, self.received_bytes, first, whole);
+            self.client.links.lock().record_answer(peer, self.received_bytes, first, whole);
             self.client.idle.keep(self.target, self.stream);
         }
     }

@@ -1,4 +1,4 @@
-//! Tests of forwarded transfers of large objects, over a line whose bytes the test releases.
+//! Tests of forwarded transfers of large objects, over a link whose bytes the test releases.
 
 use mesh_node_net::NetworkEvent;
 use mesh_node_net::memory::MemoryMesh;
@@ -20,19 +20,19 @@ struct Member {
 
 impl Member {
     /// Starts a member. Of its forwarded answers to the member `slow`, the first pieces pass at once,
-    /// and the others when `line` has a permit.
-    async fn start(mesh: &MemoryMesh, number: u8, slow: u8, line: &Arc<Semaphore>) -> Self {
+    /// and the others when `link` has a permit.
+    async fn start(mesh: &MemoryMesh, number: u8, slow: u8, link: &Arc<Semaphore>) -> Self {
         let (peer, directory) = (PeerId([number; 32]), tempfile::tempdir().unwrap());
         let store = Store::open(mesh_store::StoreOptions::new(directory.path())).unwrap();
         let (network, mut events) = mesh.join(peer).await;
         let transfers = Transfers::new(store, network);
-        let (served, line) = (transfers.clone(), Arc::clone(line));
+        let (served, link) = (transfers.clone(), Arc::clone(link));
         tokio::spawn(async move {
             while let Some(event) = events.recv().await {
                 let NetworkEvent::Incoming { peer, service, stream } = event else { continue };
                 match service {
                     Service::Relay if peer.0[0] == slow => {
-                        served.serve_forwarded(peer, throttled(stream, Arc::clone(&line)));
+                        served.serve_forwarded(peer, throttled(stream, Arc::clone(&link)));
                     }
                     Service::Relay => served.serve_forwarded(peer, stream),
                     _ => served.serve(peer, stream),
@@ -67,14 +67,14 @@ impl Member {
     }
 }
 
-fn throttled(outer: BoxStream, line: Arc<Semaphore>) -> BoxStream {
+fn throttled(outer: BoxStream, link: Arc<Semaphore>) -> BoxStream {
     let (inner, served) = tokio::io::duplex(64 * 1024);
     let ((mut requests, mut answers), (mut from, mut to)) =
         (tokio::io::split(outer), tokio::io::split(inner));
     tokio::spawn(async move { tokio::io::copy(&mut requests, &mut to).await });
     tokio::spawn(async move {
         tokio::io::copy(&mut (&mut from).take(5 * PIECE), &mut answers).await?;
-        let _open = line.acquire().await;
+        let _open = link.acquire().await;
         tokio::io::copy(&mut from, &mut answers).await?;
         answers.shutdown().await
     });
@@ -82,14 +82,14 @@ fn throttled(outer: BoxStream, line: Arc<Semaphore>) -> BoxStream {
 }
 
 /// Returns an origin and workers that have received the first pieces of an object, of which
-/// no member but the origin has more, with their fetches and the line to the first worker.
+/// no member but the origin has more, with their fetches and the link to the first worker.
 async fn half_way(
     mesh: &MemoryMesh,
     workers: u8,
 ) -> (Vec<Member>, Vec<JoinHandle<Result<(), FetchError>>>, Arc<Semaphore>) {
-    let (line, mut members, mut fetches) = (Arc::new(Semaphore::new(0)), Vec::new(), Vec::new());
+    let (link, mut members, mut fetches) = (Arc::new(Semaphore::new(0)), Vec::new(), Vec::new());
     for number in 0..=workers {
-        members.push(Member::start(mesh, number, 1, &line).await);
+        members.push(Member::start(mesh, number, 1, &link).await);
     }
     let mut random = mesh_protocol::random::Random::new(1);
     let bytes: Vec<u8> = (0..BYTES / 8).flat_map(|_| random.bits().to_le_bytes()).collect();
@@ -98,15 +98,15 @@ async fn half_way(
         fetches.push(worker.fetch(name, members[0].peer));
         worker.wait_for_bytes(3 * PIECE).await;
     }
-    (members, fetches, line)
+    (members, fetches, link)
 }
 
 #[tokio::test]
 async fn workers_get_pieces_from_one_that_is_still_receiving_them() {
     let mesh = MemoryMesh::new();
-    let (members, fetches, line) = half_way(&mesh, 3).await;
+    let (members, fetches, link) = half_way(&mesh, 3).await;
     assert!(fetches.iter().all(|fetch| !fetch.is_finished()));
-    line.add_permits(1);
+    link.add_permits(1);
     for fetch in fetches {
         fetch.await.unwrap().unwrap();
     }
@@ -117,7 +117,7 @@ async fn workers_get_pieces_from_one_that_is_still_receiving_them() {
 #[tokio::test]
 async fn another_worker_replaces_a_forwarder_whose_fetch_ends() {
     let mesh = MemoryMesh::new();
-    let (members, mut fetches, _line) = half_way(&mesh, 3).await;
+    let (members, mut fetches, _link) = half_way(&mesh, 3).await;
     fetches.remove(0).abort();
     for fetch in fetches {
         fetch.await.unwrap().unwrap();
@@ -131,8 +131,8 @@ async fn another_worker_replaces_a_forwarder_whose_fetch_ends() {
 #[tokio::test]
 async fn no_worker_sends_more_than_a_few_copies() {
     let mesh = MemoryMesh::new();
-    let (members, fetches, line) = half_way(&mesh, 16).await;
-    line.add_permits(1);
+    let (members, fetches, link) = half_way(&mesh, 16).await;
+    link.add_permits(1);
     for fetch in fetches {
         fetch.await.unwrap().unwrap();
     }
@@ -144,11 +144,11 @@ async fn no_worker_sends_more_than_a_few_copies() {
 #[tokio::test]
 async fn the_subtree_of_a_forwarder_whose_fetch_ends_still_gets_the_object() {
     let mesh = MemoryMesh::new();
-    let (members, mut fetches, line) = half_way(&mesh, 16).await;
+    let (members, mut fetches, link) = half_way(&mesh, 16).await;
     let second = fetches.remove(1);
     second.abort();
     assert!(second.await.is_err());
-    line.add_permits(1);
+    link.add_permits(1);
     for fetch in fetches {
         fetch.await.unwrap().unwrap();
     }

@@ -5,13 +5,13 @@
 //! | [`driver`] | runs the thunks of a build, on a local engine or on other members |
 //! | [`leasing`] | leases thunks to other members, and runs theirs |
 //! | [`credit`] | counts the work that was given and used |
-//! | [`testimonies`] | shares the standing of volunteers |
+//! | [`endorsements`] | shares the reputation of volunteers |
 
 pub mod ansi;
 pub mod credit;
 pub mod driver;
+pub mod endorsements;
 pub mod histogram;
 pub mod leasing;
 mod outcome;
 mod stored;
-pub mod testimonies;

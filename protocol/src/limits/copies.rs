@@ -24,10 +24,10 @@ pub const COPIES_BATCH: usize = 128;
 /// Maximum size of a message of the team cache, in bytes: a batch of the largest results, and the providers of a look-up.
 pub const CACHE_MESSAGE_BYTES: u64 = COPIES_BATCH as u64 * RECORD_BYTES + 1024 * 1024;
 
-/// Size of the outputs at which a batch is full. A build that starts meanwhile shares the line with it.
+/// Size of the outputs at which a batch is full. A build that starts meanwhile shares the link with it.
 pub const COPIES_BATCH_BYTES: u64 = 1024 * 1024;
 
-/// The same for a member behind a slow line: a fifth of a second at ten megabits per second.
+/// The same for a member behind a slow link: a fifth of a second at ten megabits per second.
 pub const COPIES_BATCH_FAR_BYTES: u64 = 256 * 1024;
 
 /// Maximum number of results whose keepers are chosen in one round.
@@ -51,10 +51,10 @@ pub const COPIES_RETRY: Span = Span::from_s(5);
 /// Time after which a member that has not answered is asked again.
 pub const COPIES_REST: Span = Span::from_s(30);
 
-/// Round trip from which a member counts as behind a slow line.
+/// Round trip from which a member counts as behind a slow link.
 pub const FAR_ROUND_TRIP: Span = Span::from_ms(25);
 
-/// Time that other keepers get to send a copy to such a member, because their lines may be better.
+/// Time that other keepers get to send a copy to such a member, because their links may be better.
 pub const COPIES_FAR_DELAY: Span = Span::from_s(20);
 
 /// Interval at which a node compares its summary with those of the other keepers, and time for which it waits for an
@@ -71,7 +71,7 @@ pub const BRIEF_IDS: usize = 4096;
 pub const COPY_SMALL_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Bytes for each second of CPU time from which a larger result is cheaper to make again than to send to two keepers over a
-/// gigabit line, and to hash and write there.
+/// gigabit link, and to hash and write there.
 pub const COPY_BYTES_PER_CPU_S: u64 = 25_000_000;
 
 /// Interval at which a node asks keepers without a summary whether they still have their copies.

@@ -52,7 +52,7 @@ pub const NEAR_ROUND_TRIP: Span = Span::from_ms(10);
 /// Speed of one transfer from which forwarders save no time: half of a gigabit link.
 pub const FAST_BYTES_PER_S: u64 = 60_000_000;
 
-/// Minimum size of a transfer whose duration shows the speed of a line.
+/// Minimum size of a transfer whose duration shows the speed of a link.
 pub const LINE_SAMPLE_BYTES: u64 = 64 * 1024;
 
 /// Time for which a worker continues to fetch the trees of a cancelled lease. The next lease needs

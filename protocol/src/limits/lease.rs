@@ -93,10 +93,10 @@ pub const COPY_TIME: Span = Span::from_s(2);
 pub const OUTPUT_NEW: Span = Span::from_s(10);
 
 /// Number of losses of kept outputs after which a build fetches all outputs.
-pub const CUSTODY_LOSSES: u32 = 8;
+pub const KEPT_OUTPUT_LOSSES: u32 = 8;
 
 /// Maximum number of values in one message about kept outputs, between a node and a build.
-pub const CUSTODY_NAMES: usize = 4096;
+pub const KEPT_OUTPUT_NAMES: usize = 4096;
 
 /// Backoff after the first failure of a peer. Each further failure doubles it.
 pub const BACKOFF_MIN: Span = Span::from_s(1);
@@ -108,7 +108,7 @@ pub const BACKOFF_MAX: Span = Span::from_s(60);
 /// (BOINC's adaptive replication).
 pub const AUDITS_PROVEN: u32 = 10;
 
-/// Maximum number of peers whose reputation a node remembers. The one without a claim that was
+/// Maximum number of peers whose reliability a node remembers. The one without a claim that was
 /// silent for longest is evicted first.
 pub const SCORES_KEPT: usize = 4096;
 
@@ -144,11 +144,11 @@ pub const STARVED_MIN: Span = Span::from_ms(500);
 /// Time for which a failure waits for a member that may confirm it, if none has claimed work.
 pub const CONFIRMATION_WAIT: Span = Span::from_s(1);
 
-/// Rest of a worker after it has failed a step that another machine has passed. Each further such step doubles it.
-pub const REST_MIN: Span = Span::from_s(10);
+/// Quarantine of a worker after it has failed a step that another machine has passed. Each further such step doubles it.
+pub const QUARANTINE_MIN: Span = Span::from_s(10);
 
-/// Maximum rest of such a worker. Afterwards it is probed with a single thunk.
-pub const REST_MAX: Span = Span::from_s(10 * 60);
+/// Maximum quarantine of such a worker. Afterwards it is probed with a single thunk.
+pub const QUARANTINE_MAX: Span = Span::from_s(10 * 60);
 
 /// Number of successful runs that make up for one such step.
 pub const RUNS_PER_FAULT: u64 = 32;

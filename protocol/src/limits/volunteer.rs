@@ -25,14 +25,14 @@ pub const DEFERRED_PER_SLOT: u32 = 8;
 /// Time for which a build waits for the claims of proven volunteers, before it leaves its work to new ones.
 pub const PROVEN_AWAITED: Span = Span::from_s(2);
 
-/// Maximum number of volunteers, of kinds and of tickets in a testimony.
-pub const TESTIMONY_ENTRIES: usize = 1024;
+/// Maximum number of volunteers, of kinds and of tickets in an endorsement.
+pub const ENDORSEMENT_ENTRIES: usize = 1024;
 
-/// Maximum size of a testimony, in bytes.
-pub const TESTIMONY_BYTES: u64 = 128 * TESTIMONY_ENTRIES as u64;
+/// Maximum size of an endorsement, in bytes.
+pub const ENDORSEMENT_BYTES: u64 = 128 * ENDORSEMENT_ENTRIES as u64;
 
-/// Shortest time between two testimonies of a node to all its neighbours.
-pub const TESTIMONY_INTERVAL: Span = Span::from_s(1);
+/// Shortest time between two endorsements of a node to all its neighbours.
+pub const ENDORSEMENT_INTERVAL: Span = Span::from_s(1);
 
 /// Maximum number of remembered commands whose results vary. Each takes eight bytes.
 pub const VARYING_KEPT: usize = 65_536;

@@ -30,12 +30,12 @@ mod renewal;
 pub mod renewals;
 mod revocations;
 mod sponsors;
-mod standing;
 mod state;
 mod stranded;
 #[cfg(test)]
 mod tests;
 mod tickets;
+mod validity;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
@@ -47,9 +47,9 @@ pub use self::exclusion::RevokedBy;
 pub use self::holders::Holders;
 pub use self::members::Member;
 pub use self::renewal::RenewalTimer;
-pub use self::standing::Standing;
 pub use self::state::{Annex, Changes, State};
 pub use self::tickets::{IssuedTicket, TicketInfo};
+pub use self::validity::Validity;
 use crate::codec::CodecError;
 use crate::limits;
 use crate::peer::PeerId;

@@ -5,7 +5,7 @@
 //! farewell, no wrong clock can move its beginning, and its sponsor stays known.
 
 use super::sponsors::{admission, is_origin};
-use super::{Member, Registry, SigningKey, Standing, life};
+use super::{Member, Registry, SigningKey, Validity, life};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::time::Span;
@@ -46,15 +46,15 @@ impl<K: SigningKey> Registry<K> {
     pub(super) fn needs_other_signer(&self, now_s: u64) -> bool {
         let is_foreign =
             self.has_foreign_signer() && self.certificate().is_some_and(|own| own.admin.is_some());
-        let standing = self.standing(now_s);
+        let validity = self.validity(now_s);
         is_foreign
-            && (standing == Standing::Void || standing.is_good() && self.revoked_by().is_some())
+            && (validity == Validity::Void || validity.is_good() && self.revoked_by().is_some())
     }
 
     /// Returns the request to send to an admin; `None` if no renewal is due, or if none is possible.
     pub fn renewal_request(&self, now_s: u64) -> Option<RenewalRequest> {
         let (own, origin) = self.certificate().zip(self.origin())?;
-        let is_due = self.standing(now_s).is_good()
+        let is_due = self.validity(now_s).is_good()
             && !own.member.grant.is_ephemeral()
             && gain_s(own, now_s) >= limits::RENEW_AFTER.s();
         (is_due || self.needs_other_signer(now_s)).then(|| RenewalRequest {

@@ -28,10 +28,10 @@ fn the_signer_renews_after_a_month_and_other_admins_after_three() {
         (own(&node).expires_s(), node.roles(node.own, day(400))),
         (day(485), Some(Roles::WORKER))
     );
-    let standings = [305, 306, 485].map(|number| node.standing(day(number)));
+    let standings = [305, 306, 485].map(|number| node.validity(day(number)));
     assert_eq!(
         standings,
-        [Standing::Valid, Standing::Expiring(day(485)), Standing::Expired(day(485))]
+        [Validity::Valid, Validity::Expiring(day(485)), Validity::Expired(day(485))]
     );
     assert_eq!(node.renewal_request(day(485)), None);
 }
@@ -72,7 +72,7 @@ fn an_admin_that_has_not_heard_cannot_hide_a_revoked_sponsor() {
         unaware.follow_revocations(day(200)).iter().map(|it| it.peer).collect();
     assert_eq!(followed, [known.own, unknown.own]);
     unknown.learn_revocation(&revocation);
-    assert!(unknown.standing(day(200)) == Standing::Revoked && unknown.avoids(founder.own));
+    assert!(unknown.validity(day(200)) == Validity::Revoked && unknown.avoids(founder.own));
 }
 
 #[test]
@@ -83,12 +83,12 @@ fn a_member_survives_the_revocation_of_the_admin_that_renewed_it() {
     renew(&mut node, &mut renewer, day(300)).unwrap();
     let revocation = founder.revoke(renewer.own, day(500)).unwrap();
     assert!(node.learn_revocation(&revocation) && other.learn_revocation(&revocation));
-    assert_eq!((node.standing(day(500)), node.revoked_by()), (Standing::Void, None));
+    assert_eq!((node.validity(day(500)), node.revoked_by()), (Validity::Void, None));
     let Some(Credentials::Renewal(request)) = node.credentials(other.own, day(500)) else {
         panic!("the node asks for another signer")
     };
     node.accept_grant(other.own, other.readmit(node.own, &request, day(500)).unwrap(), day(500));
-    assert!(node.standing(day(500)) == Standing::Valid && !founder.excludes(&own(&node)));
+    assert!(node.validity(day(500)) == Validity::Valid && !founder.excludes(&own(&node)));
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn an_ephemeral_certificate_is_never_renewed() {
     let ticket = ticket(&mut founder, Roles::WORKER, day(0));
     let mut node = Registry::invited(TestKey(1), ticket, "brief", Some(Span::MAX));
     redeem(&mut node, &mut founder, day(0));
-    assert_eq!((node.renewal_request(day(6)), node.standing(day(6))), (None, Standing::Valid));
+    assert_eq!((node.renewal_request(day(6)), node.validity(day(6))), (None, Validity::Valid));
     let request = RenewalRequest { certificate: own(&node), origin: own(&node), now_s: day(6) };
     assert_eq!(founder.renew(node.own, &request, day(6)), Err(Declined::Invalid));
 }
@@ -128,15 +128,15 @@ fn a_renewal_with_a_wrong_clock_is_refused_by_both_ends() {
     assert_eq!(node.accept_renewal(early.clone(), day(40)), Err(Declined::Clock));
     // If both clocks were ahead, the certificate is valid once they are set.
     node.accept_renewal(early, day(300)).unwrap();
-    assert_eq!(node.standing(day(40)), Standing::Valid);
+    assert_eq!(node.validity(day(40)), Validity::Valid);
 }
 
 #[test]
 fn a_founder_whose_clock_was_ahead_can_admit_members() {
     let mut founder = Registry::found(TestKey(0), TestKey(255), "founder", day(9000)).unwrap();
-    assert_eq!(founder.standing(day(0)), Standing::NotYetValid(day(9000)));
+    assert_eq!(founder.validity(day(0)), Validity::NotYetValid(day(9000)));
     admit(&mut founder, 1, Roles::MEMBER);
-    assert_eq!(founder.standing(day(0)), Standing::Valid);
+    assert_eq!(founder.validity(day(0)), Validity::Valid);
 }
 
 #[test]
@@ -180,8 +180,8 @@ fn the_same_ticket_is_redeemed_again_only_after_the_expiry() {
     assert!(node.repair(ticket, None, day(400)).unwrap());
     redeem(&mut node, &mut founder, day(400));
     assert_eq!(
-        (node.standing(day(400)), node.name(), node.issuer()),
-        (Standing::Valid, "node", None)
+        (node.validity(day(400)), node.name(), node.issuer()),
+        (Validity::Valid, "node", None)
     );
 }
 
@@ -224,7 +224,7 @@ proptest! {
             let before_s = own(&node).expires_s();
             let is_renewed = renew(&mut node, &mut admins[admin], now_s).is_ok();
             prop_assert_eq!(is_renewed, own(&node).expires_s() > before_s);
-            prop_assert!(node.standing(now_s) == Standing::Valid, "it meets an admin often enough");
+            prop_assert!(node.validity(now_s) == Validity::Valid, "it meets an admin often enough");
         }
         witness.learn_revocation(&admins[0].clone().revoke(admins[1].own, now_s).unwrap());
         prop_assert!(witness.excludes(&own(&node)));

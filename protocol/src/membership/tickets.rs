@@ -207,7 +207,7 @@ impl<K: SigningKey> Registry<K> {
             return Err(Denied::OtherMesh(ticket.mesh));
         }
         let is_known = self.book.state.ticket.as_ref() == Some(&ticket)
-            && self.standing(now_s).is_good()
+            && self.validity(now_s).is_good()
             && self.revoked_by().is_none();
         if is_known || ticket.issuer == self.own {
             return Ok(false);
@@ -255,7 +255,7 @@ impl<K: SigningKey> Registry<K> {
         }
         // A ticket that was redeemed long ago returns the certificate of that time.
         let is_stale = self.certificate().is_some_and(|own| own.replaces(&granted, now_s));
-        if !(is_stale && self.standing(now_s).is_good()) {
+        if !(is_stale && self.validity(now_s).is_good()) {
             self.join_granted(granted);
         }
     }

@@ -1,6 +1,6 @@
 //! Forwarded transfers: a member that has sent a range once refers later askers to the receiver.
 //!
-//! Goals: an input that many workers need crosses the requester's line once; a receiver passes
+//! Goals: an input that many workers need crosses the requester's link once; a receiver passes
 //! pieces on while the object still arrives; no member is blamed for bytes that it only passed on.
 //! Non-goal: replacing [transfers](super::transfer). An asker returns to them when forwarders fail.
 //!
@@ -41,7 +41,7 @@ pub enum Role {
     Origin {
         /// Members that the asker cannot use.
         avoid: BTreeSet<PeerId>,
-        /// Speed that the asker expects of the line, which selects the compression.
+        /// Speed that the asker expects of the link, which selects the compression.
         bytes_per_s: Option<u64>,
     },
     /// The origin has referred the asker to the sender, which waits for objects that it is fetching.

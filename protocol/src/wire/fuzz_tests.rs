@@ -22,8 +22,8 @@ use super::copies::Attestation;
 use super::forwarding::{self, Ask, Notice, Referral};
 use super::offer::Offer;
 use super::reach::{Introduction, ReachMessage, Sighting};
+use super::reputation::Endorsement;
 use super::roster::{Profile, Roster, RosterMember, RosterNote};
-use super::standing::Testimony;
 use super::submission::{
     Charter, Destination, KeeperNote, KeeperReply, KeeperRequest, Submission, SubmissionId,
     ThunkCounts,
@@ -75,7 +75,7 @@ const KINDS: &[Kind] = &[
     kind::<KeeperRequest>("keeper request"),
     kind::<KeeperReply>("keeper reply"),
     kind::<Submission>("submission"),
-    kind::<Testimony>("testimony"),
+    kind::<Endorsement>("testimony"),
     kind::<Tree>("tree"),
     kind::<Thunk>("thunk"),
     kind::<Reduction>("reduction"),
@@ -318,9 +318,9 @@ fn submissions() -> impl Strategy<Value = Submission> {
     })
 }
 
-fn testimonies() -> impl Strategy<Value = Testimony> {
+fn endorsements() -> impl Strategy<Value = Endorsement> {
     (vec(any::<([u8; 32], u32, u32)>(), 0..4), vec("[a-z]{1,9}", 0..3)).prop_map(
-        |(peers, tools)| Testimony {
+        |(peers, tools)| Endorsement {
             proven: peers.iter().map(|it| (PeerId(it.0), (Cohort(it.1), it.2))).collect(),
             kinds: tools.iter().map(|it| crate::sched::estimate::Kind::new(it, None)).collect(),
             breaches: peers.iter().map(|it| (Cohort(it.2), it.1)).collect(),
@@ -374,7 +374,7 @@ fn messages() -> impl Strategy<Value = Vec<u8>> {
         keeper_requests().prop_map(encoded),
         keeper_replies().prop_map(encoded),
         submissions().prop_map(encoded),
-        testimonies().prop_map(encoded),
+        endorsements().prop_map(encoded),
         trees().prop_map(encoded),
         reductions().prop_map(encoded),
     ]

@@ -18,8 +18,8 @@ use super::offer::*;
 use super::outboard;
 use super::reach::*;
 use super::records::*;
+use super::reputation::Endorsement;
 use super::roster::*;
-use super::standing::Testimony;
 use super::submission::*;
 use super::transfer::*;
 use super::upkeep::*;
@@ -455,17 +455,17 @@ fn keepers(samples: &mut Samples) {
     samples.add("keeper-reply", replies);
 }
 
-fn progress_and_standing(samples: &mut Samples) {
+fn progress_and_reputation(samples: &mut Samples) {
     let orphans = [(ThunkHint::of(ThunkName(digest(3))), Span::from_us(4))].into();
     let progress = Progress { reserve: 1, starved: [LeaseId(2)].into(), orphans };
     samples.add("progress", [FromWorker::Progress(progress)]);
     samples.add("pacing", [FromRequester::Report { resumes: true }, FromRequester::Crowded(5)]);
-    let testimony = Testimony {
+    let endorsement = Endorsement {
         proven: [(peer(1), (Cohort(2), 3))].into(),
         kinds: [Kind::new("cc", None)].into(),
         breaches: [(Cohort(4), 5)].into(),
     };
-    samples.add("testimony", [testimony]);
+    samples.add("testimony", [endorsement]);
 }
 
 #[test]
@@ -485,7 +485,7 @@ fn messages_have_the_bytes_of_the_release() {
         activity,
         result_copies,
         keepers,
-        progress_and_standing,
+        progress_and_reputation,
     ] {
         add(&mut samples);
     }

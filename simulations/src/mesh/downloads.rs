@@ -4,7 +4,7 @@
 //! host fetches [`limits::TRANSFER_STREAMS`] of them at once. An input comes from the worker that the
 //! terms of its lease name, or else from the requester, its *origin*. An input of several tasks
 //! travels in parts, and for each part the origin's [`Referrals`] may name a worker that forwards it.
-//! The asker's [`Lines`] decide whether it accepts a forwarder.
+//! The asker's [`NetworkLinks`] decide whether it accepts a forwarder.
 //!
 //! Not modelled: compression, parts from several sources at once, and time limits. A forwarder passes a
 //! part on when it has all of it.
@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::claim::JobKey;
-use mesh_protocol::sched::forwarding::{Delivery, ForwarderEnd, Lines, Referrals};
+use mesh_protocol::sched::forwarding::{Delivery, ForwarderEnd, NetworkLinks, Referrals};
 use mesh_protocol::wire::forwarding::Role;
 use mesh_protocol::wire::transfer::WantedRange;
 
@@ -87,7 +87,7 @@ struct Endpoint {
     queued: VecDeque<DownloadId>,
     streams: usize,
     sending: BTreeSet<DownloadId>,
-    lines: Lines,
+    links: NetworkLinks,
     referrals: Referrals,
 }
 
@@ -230,7 +230,7 @@ impl Downloads {
             self.avoid_forwarder(id, forwarder);
             if world.members[forwarder.index()].is_none() {
                 let now = world.time();
-                self.at(to).lines.record_forwarder(now, peer(forwarder), ForwarderEnd::Unreachable);
+                self.at(to).links.record_forwarder(now, peer(forwarder), ForwarderEnd::Unreachable);
             }
         }
         self.ask(world, id, origin);
@@ -259,9 +259,9 @@ impl Downloads {
         let download = self.all.get(&id).filter(|download| download.parts.is_some())?;
         let (Order { origin, to, .. }, (start, length)) = (&download.order, download.range());
         let (origin, to) = (*origin, *to);
-        let lines = &self.endpoints.get(&to)?.lines;
+        let links = &self.endpoints.get(&to)?.links;
         let Role::Origin { avoid, .. } =
-            lines.role_of(now, peer(origin), &download.failed_forwarders)?
+            links.role_of(now, peer(origin), &download.failed_forwarders)?
         else {
             return None;
         };
@@ -348,7 +348,7 @@ impl Downloads {
         if !is_inline {
             let first = world.round_trip(from, to);
             let whole = first + (world.queue.now() - since);
-            self.at(to).lines.record_answer(peer(from), bytes, first.into(), whole.into());
+            self.at(to).links.record_answer(peer(from), bytes, first.into(), whole.into());
         }
         followers.into_iter().for_each(|follower| self.ask(world, follower, to));
         if !is_complete {
@@ -411,7 +411,7 @@ impl Downloads {
     pub(super) fn interrupt(&mut self, world: &mut MeshWorld<'_>, host: HostId) {
         let Some(endpoint) = self.endpoints.get_mut(&host) else { return };
         endpoint.queued.clear();
-        endpoint.lines = Lines::default();
+        endpoint.links = NetworkLinks::default();
         for id in std::mem::take(&mut endpoint.arriving).into_values() {
             self.remove(world, id);
         }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use mesh_protocol::disclosure::Audience;
 use mesh_protocol::peer::{PeerId, StreamId};
-use mesh_protocol::sched::audit::{Standings, Trial, TrialStep, Volunteers};
+use mesh_protocol::sched::audit::{Reputations, Trial, TrialStep, Volunteers};
 use mesh_protocol::sched::lease::{self, Verification};
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::admission::{Cohort, Grant, MeshId, Roles};
@@ -85,7 +85,7 @@ impl Membership {
             return Vec::new();
         }
         let seed = RandomStream::of_pair(world.setup.seed, Purpose::Audit, 1, host.0).next_u64();
-        let volunteers = Volunteers::new(Standings::default(), check_permille, seed);
+        let volunteers = Volunteers::new(Reputations::default(), check_permille, seed);
         let cores = world.group(host).cores;
         vec![lease::Input::Volunteers(Box::new(volunteers)), lease::Input::CheckSlots(cores)]
     }

@@ -198,7 +198,7 @@ impl Session {
         let mut tasks = graph.jobs()[job.index()].tasks.clone().map(TaskId);
         // A user whose host is too small passes `--remote-only`.
         let fits = tasks.all(|task| graph.task(task).memory <= group.memory);
-        let reach = if fits { Reach::Rest } else { Reach::All };
+        let reach = if fits { Reach::Overflow } else { Reach::All };
         let policy = OffloadPolicy { jobs: group.cores as usize, reach, has_own_cores: false };
         let part = match kind {
             TaskKind::Thunks => OwnPart::CoresOfNode,

@@ -12,7 +12,7 @@ use mesh_protocol::disclosure::Audience;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::random::Random;
-use mesh_protocol::sched::audit::{Answer, AuditResult, Standings, Trial, TrialStep, Volunteers};
+use mesh_protocol::sched::audit::{Answer, AuditResult, Reputations, Trial, TrialStep, Volunteers};
 use mesh_protocol::sched::force::{FailureClass, RunId};
 use mesh_protocol::sched::lease::Ready;
 use mesh_protocol::sched::lease::{Dispute, Effect, Input, LeasePolicy, Leases, Verification};
@@ -169,7 +169,7 @@ impl Pool {
 impl Simulation {
     fn run(&mut self) {
         let volunteers =
-            Volunteers::new(Standings::default(), self.pool.checks, self.random.bits());
+            Volunteers::new(Reputations::default(), self.pool.checks, self.random.bits());
         self.send(Input::Volunteers(Box::new(volunteers)));
         self.send(Input::CheckSlots(MACHINE.cores));
         self.send(Input::OwnSlots((self.pool.trouble > 0).into()));

@@ -1,4 +1,4 @@
-//! Reuse needs a ground, and a result that depends on chance or on the time has none.
+//! Reuse needs a reason, and a result that depends on randomness or on the time has none.
 
 use std::fs;
 use std::path::Path;
@@ -168,7 +168,7 @@ fn another_program_is_reused_only_if_it_is_declared() {
 }
 
 #[test]
-fn the_probe_sees_what_python_does_with_chance_and_time() {
+fn the_probe_sees_what_python_does_with_randomness_and_time() {
     let (mesh, place) = (MeshHome::new(), project());
     for (code, expected) in [
         ("import multiprocessing, random, uuid; print(1)", Some(2)),

@@ -78,7 +78,7 @@ impl DriverMessage {
     }
 }
 
-/// Use of chance and time by a process of Python, which its probe reports in the end. Without one, it is not known.
+/// Use of randomness and time by a process of Python, which its probe reports in the end. Without one, it is not known.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Verdict {
     Neither,

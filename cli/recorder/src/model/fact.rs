@@ -129,7 +129,7 @@ pub(crate) enum Fact {
     Word(PathBuf),
     /// Python has run.
     Python,
-    /// A program or a script was executed, and nobody has watched its use of chance and time.
+    /// A program or a script was executed, and nobody has watched its use of randomness and time.
     Ran(PathBuf),
     /// The probe has watched a process of Python to its end, and has seen neither.
     Probed,
@@ -143,7 +143,7 @@ pub(crate) enum Fact {
     Environment(Digest, Digest),
     /// A test has created or replaced this file.
     Wrote(PathBuf),
-    /// The run gave no sign of chance, of the clock or of the state of the machine. A stored result without this fact
+    /// The run gave no sign of randomness, of the clock or of the state of the machine. A stored result without this fact
     /// may rest on equal runs, which prove nothing.
     Steady,
     /// The call that made the result had declared it repeatable.

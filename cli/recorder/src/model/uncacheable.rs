@@ -14,7 +14,7 @@ pub enum Uncacheable {
     /// Its result is valid, but the next run may have another one.
     #[error("{0}")]
     Nondeterministic(Nondeterminism),
-    /// It has run the programs with these names, whose use of chance and time mesh cannot see.
+    /// It has run the programs with these names, whose use of randomness and time mesh cannot see.
     #[error(
         "{} may use the clock or randomness; if not, add --repeatable, or put repeatable = {:?} under [build] in .mesh.toml",
         .0.join(" or "),

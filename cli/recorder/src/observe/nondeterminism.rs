@@ -1,6 +1,6 @@
 //! Finds the programs of a command, and signs that its result depends on random numbers or on the clock.
 //!
-//! A sign forbids reuse. The lack of one permits nothing: that needs a [ground](crate::model::ground), which follows from
+//! A sign forbids reuse. The lack of one permits nothing: that needs a [reason](crate::model::reuse_reason), which follows from
 //! the programs. Nearly every process draws random bytes when it starts, so that such calls are no sign.
 //!
 //! A nondeterministic result is valid, also if another member has computed it. It must only not be repeated.
@@ -50,7 +50,7 @@ pub(crate) struct NondeterminismFinder {
 }
 
 impl NondeterminismFinder {
-    /// Returns true if another call of the command must not get this result unless it has a ground.
+    /// Returns true if another call of the command must not get this result unless it has a reason for reuse.
     pub(crate) fn is_in_doubt(&self) -> bool {
         self.reason.is_some() || self.has_unknown_program
     }

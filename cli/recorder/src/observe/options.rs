@@ -63,7 +63,7 @@ pub struct RecordOptions {
     pub occurrence: u64,
     /// Nobody follows its system calls, because that may have disturbed its last run.
     pub is_unwatched: bool,
-    /// The user says that its result may be repeated, whatever it does with chance and time.
+    /// The user says that its result may be repeated, whatever it does with randomness and time.
     pub is_repeatable: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The probe that watches how a command in Python uses chance, the clock and variables.
+//! The probe that watches how a command in Python uses randomness, the clock and variables.
 //!
 //! Python imports it as `sitecustomize`, from a directory at the front of `PYTHONPATH`. The probe removes that directory
 //! again, so that neither the script nor its children see it. It reports through [marks](crate::formats::marks).

@@ -1,6 +1,6 @@
 //! Decides before its run whether a command in a sandbox, which nobody watches, is repeatable.
 //!
-//! Only the programs among its inputs can run there. If all are repeatable tools, the result depends on chance or on the
+//! Only the programs among its inputs can run there. If all are repeatable tools, the result depends on randomness or on the
 //! time only if the command line or a script asks them for that. Any word may be an argument of any of them.
 
 use std::fs::File;
@@ -69,7 +69,7 @@ pub fn is_repeatable_call(words: &[String], more: &[String]) -> bool {
         && sign_in(&[name], &words[1..]).is_none()
 }
 
-/// Returns the first sign that some texts ask one of these tools for chance, the time or the state of the machine.
+/// Returns the first sign that some texts ask one of these tools for randomness, the time or the state of the machine.
 fn sign_in(tools: &[&str], texts: &[String]) -> Option<Uncacheable> {
     let parts = texts
         .iter()

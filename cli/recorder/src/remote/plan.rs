@@ -106,7 +106,7 @@ impl RemotePlanner {
         let first =
             command.words.first().and_then(|it| table::find(it.as_ref(), &command.directory, path));
         let is_tool = first.as_ref().is_some_and(|it| table::is_repeatable(it, &[]));
-        // The memo of thunks knows nothing about grounds.
+        // The memo of thunks knows nothing about reasons for reuse.
         options.is_new |= !is_tool;
         let is_probed = !is_tool
             && !options.is_test()

@@ -34,7 +34,7 @@ pub fn summarize(store: &Store, thunk: &Thunk, reduction: &Reduction) -> Summary
         Some(false) if report.sections.iter().all(|it| it.nondeterminism.is_none()) => {
             of_command(&report, reduction)
         }
-        _ => Summary::Chance,
+        _ => Summary::Random,
     }
 }
 

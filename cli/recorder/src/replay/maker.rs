@@ -8,15 +8,15 @@ use mesh_protocol::name::{Digest, ThunkName};
 use mesh_store::{BuildError, Store};
 use serde::{Deserialize, Serialize};
 
-use super::grounds::Declarations;
+use super::declarations::Declarations;
 use super::memo::Manifests;
 use crate::formats::objects::{internal, read_object};
 use crate::model::change::Change;
 use crate::model::command::RecordedCommand;
 use crate::model::fact::Fact;
-use crate::model::ground::Ground;
 use crate::model::manifest::Manifest;
 use crate::model::observation::{Contents, Observation};
+use crate::model::reuse_reason::ReuseReason;
 use crate::model::system;
 
 const MAKER: Format = Format { magic: *b"\x89MMAKER\x01", bytes_max: 64 << 20 };
@@ -51,13 +51,13 @@ pub struct Maker {
 
 /// The results of a [`Maker`], compared with each other and with this machine.
 #[derive(Clone, Debug, Default)]
-pub struct Standing {
+pub struct Assessment {
     /// True if the file has the content that one of them gave it.
     pub has_made_content: bool,
     /// True if the next call would reuse one.
     pub is_current: bool,
-    /// Ground on which it would.
-    pub ground: Option<Ground>,
+    /// Reason for which it would.
+    pub reason: Option<ReuseReason>,
     /// True if the inputs of one hold.
     pub has_same_inputs: bool,
     /// Inputs of the latest result that are different now.
@@ -94,20 +94,20 @@ impl Maker {
     }
 
     /// Compares its results with each other, and with a file that it has made.
-    pub(crate) fn standing(
+    pub(crate) fn assessment(
         &self,
         store: &Store,
         manifests: &Manifests,
         file: &Path,
         repeatable: &[String],
-    ) -> Standing {
+    ) -> Assessment {
         let all = Vec::from_iter(manifests.all(store, self.key));
         let inputs = |at: usize| {
             let mut seen = all.get(at)?.all_observed(store)?.seen;
             seen.retain(|path, _| !system::is_python_cache(path.as_ref()));
             Some(seen)
         };
-        let Some(latest) = inputs(0) else { return Standing::default() };
+        let Some(latest) = inputs(0) else { return Assessment::default() };
         let changed = latest.iter().filter(|(path, seen)| !seen.holds(path.as_ref(), store));
         let differences = inputs(1).map(|earlier| {
             let differs = |(path, new): &(&OsString, &Observation)| {
@@ -118,14 +118,14 @@ impl Maker {
         let now = file.is_file().then(|| Contents::digest(store, file)).flatten();
         let mut made = all.iter().filter_map(|it| it.changes.get(file.as_os_str()));
         let holding = all.iter().find(|manifest| manifest.holds(store));
-        let ground = holding.map(|it| &it.observed.facts).and_then(|facts| {
+        let reason = holding.map(|it| &it.observed.facts).and_then(|facts| {
             let has_command = facts.contains(&Fact::Declared);
-            Declarations { has_command, programs: repeatable }.ground(facts).ok()
+            Declarations { has_command, programs: repeatable }.reason(facts).ok()
         });
-        Standing {
+        Assessment {
             has_made_content: made.any(|change| change.content() == now),
-            is_current: ground.is_some(),
-            ground,
+            is_current: reason.is_some(),
+            reason,
             has_same_inputs: holding.is_some(),
             changed: changed.map(|(path, _)| path.into()).collect(),
             differences,

@@ -1,8 +1,8 @@
 //! Remembers results, decides whether they still hold, and repeats them.
 
 pub(crate) mod changes;
+pub(crate) mod declarations;
 pub(crate) mod end;
-pub(crate) mod grounds;
 pub(crate) mod inputs;
 pub(crate) mod key;
 pub(crate) mod maker;

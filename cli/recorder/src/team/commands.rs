@@ -27,10 +27,10 @@ use crate::model::unshared::{Refusal, Unshareable, Unshared};
 use crate::observe::options::RecordingPlan;
 use crate::os::descriptors::{Input, Sink};
 use crate::programs::content::SEARCHED_BYTES_MAX;
-use crate::replay::grounds::Declarations;
+use crate::replay::declarations::Declarations;
 use crate::trust::changes::check_changes;
 
-/// Results of the first version do not name their programs, so that their ground is unknown.
+/// Results of the first version do not name their programs, so that their reason for reuse is unknown.
 const RESULT: Format = Format { magic: *b"\x89MSHARE\x02", bytes_max: limits::SHARED_RESULT_BYTES };
 
 /// Beginning of the tags of such results.
@@ -50,7 +50,7 @@ struct SharedRun {
     changes: Vec<(Vec<u8>, Change)>,
     streams: [Digest; 2],
     input_end: Option<u64>,
-    /// Its programs, by which each member decides whether it has a ground.
+    /// Its programs, by which each member decides whether it has a reason for reuse.
     programs: Vec<Vec<u8>>,
     is_probed: bool,
 }
@@ -103,7 +103,7 @@ impl<'a> SharedCommand<'a> {
         let mut closest = None::<(Refusal, String)>;
         for result in self.team.find(self.name) {
             let Some(run) = read_object(&self.team.store, RESULT, result.object) else { continue };
-            let facts = self.facts_of(&run).filter(|it| declarations.ground(it).is_ok());
+            let facts = self.facts_of(&run).filter(|it| declarations.reason(it).is_ok());
             let Some(facts) = facts else { continue };
             match self.adopt(&result, (run, facts), &writable()) {
                 Ok(manifest) => return Some((manifest, result.member)),
@@ -135,7 +135,7 @@ impl<'a> SharedCommand<'a> {
         self.team.refusals.lock().remove(&self.name)
     }
 
-    /// Returns the facts from which the ground of a run follows. Members publish only steady ones.
+    /// Returns the facts from which the reason for reuse of a run follows. Members publish only steady ones.
     fn facts_of(&self, run: &SharedRun) -> Option<Facts> {
         let ran = run.programs.iter().map(|it| Some(Fact::Ran(self.places.decode(it)?.into())));
         let others = run.is_probed.then_some(Fact::Probed).into_iter().chain([Fact::Steady]);

@@ -125,7 +125,7 @@ impl Session {
             if !parts.is_private {
                 parts.events = parts.events.and(replacing::follower(store.clone(), options.home));
             }
-            parts.own_part = offload.unwrap_or(Offload::Rest).into();
+            parts.own_part = offload.unwrap_or(Offload::Overflow).into();
             if engine.working().is_none() {
                 // The node has tried other members already.
                 parts.policy.machine_attempts = 1;

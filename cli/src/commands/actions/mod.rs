@@ -19,7 +19,7 @@ use crate::config::BuildSettings;
 use crate::error::CliError;
 use crate::record::summary::Unit;
 use crate::text::escaped;
-use crate::views::{Account, closing};
+use crate::views::{Account, summary_text};
 
 /// Files at the root of a workspace of Bazel, Pants or Buck2.
 const MARKS: [&str; 6] =
@@ -99,7 +99,7 @@ fn sum_up(account: &Account, store: &Store, code: u8) -> Result<(), CliError> {
     }
     let summary = account.finish(store, code)?;
     if summary.steps().run + summary.steps().reused > 0 {
-        pool::note_all(closing::of_commands(&summary, Some(code)));
+        pool::note_all(summary_text::of_commands(&summary, Some(code)));
     }
     Ok(())
 }

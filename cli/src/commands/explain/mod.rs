@@ -19,7 +19,7 @@ use mesh_frontend::{Call, Inode};
 use mesh_protocol::name::{OutputRef, ThunkName, ValueName};
 use mesh_protocol::thunk::{InputMode, OutputObject, Source, Thunk};
 use mesh_protocol::tree::TreeEntry;
-use mesh_recorder::{Maker, Recorder, Standing};
+use mesh_recorder::{Assessment, Maker, Recorder};
 use mesh_store::Store;
 
 use self::team::Colleague;
@@ -66,10 +66,10 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
     let repeatable = super::pool::repeatable_tools()?;
     let made = recorder
         .maker_of(file)
-        .map(|maker| (recorder.standing_with(&maker, file, &repeatable), maker));
+        .map(|maker| (recorder.assessment_with(&maker, file, &repeatable), maker));
     // Builds do not know that `mesh run` has replaced one of their files since.
     let is_replaced = |origin: &Origin| {
-        made.as_ref().is_some_and(|(standing, _)| standing.has_made_content)
+        made.as_ref().is_some_and(|(assessment, _)| assessment.has_made_content)
             && file.metadata().is_ok_and(|found| found.mtime() > origin.at_s.cast_signed())
     };
     if let Some(origin) = history.outputs.get(file).filter(|origin| !is_replaced(origin)) {
@@ -330,7 +330,7 @@ fn nearest(
 fn explain_local(
     history: &History,
     file: &Path,
-    made: Option<&(Standing, Maker)>,
+    made: Option<&(Assessment, Maker)>,
     json: bool,
 ) -> Result<(), CliError> {
     let describe = |call: &LocalCall, words: &str| {
@@ -355,18 +355,19 @@ fn explain_local(
             .iter()
             .find(|it| (it.outputs.is_empty() || is_source(file)) && may_make(&it.call, file))
     };
-    if let Some((standing, maker)) = made.filter(|(it, _)| it.has_made_content || local.is_none()) {
+    if let Some((assessment, maker)) = made.filter(|(it, _)| it.has_made_content || local.is_none())
+    {
         let writer = writer.filter(|it| {
             it.call.argv.iter().skip(1).map(OsStr::new).eq(maker.words.iter().skip(1))
         });
         if json {
             let mut all =
-                serde_json::json!({"file": file, "command": watched::json_of(maker, standing)});
+                serde_json::json!({"file": file, "command": watched::json_of(maker, assessment)});
             writer.into_iter().for_each(|it| all["watched"] = serde_json::json!(it));
             return print_line(all);
         }
         writer.map_or_else(|| watched::print_command(maker), describe_watched)?;
-        return watched::print_reasons(maker, standing, file);
+        return watched::print_reasons(maker, assessment, file);
     }
     match (local, writer.or_else(watched)) {
         (Some(call), _) if json => print_line(serde_json::json!({"file": file, "local": call})),

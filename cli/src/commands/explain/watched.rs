@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use mesh_recorder::{Ground, Maker, Source, Standing};
+use mesh_recorder::{Assessment, Maker, ReuseReason, Source};
 use serde_json::{Value, json};
 
 use super::print_some;
@@ -10,17 +10,17 @@ use crate::error::CliError;
 use crate::output::print_line;
 
 /// Returns the value of the key `command`.
-pub(super) fn json_of(maker: &Maker, standing: &Standing) -> Value {
+pub(super) fn json_of(maker: &Maker, assessment: &Assessment) -> Value {
     json!({
         "argv": Vec::from_iter(maker.words.iter().map(|word| word.to_string_lossy())),
         "directory": maker.directory.to_string_lossy(),
         "reused": !matches!(maker.source, Source::Ran(_)),
         "member": if let Source::Team(member) = &maker.source { Some(member) } else { None },
         "unshared": if let Source::Ran(reason) = &maker.source { reason.as_ref() } else { None },
-        "differences": standing.differences.as_deref().map(texts),
-        "current": standing.is_current,
-        "ground": standing.ground.map(Ground::name),
-        "changed": texts(&standing.changed),
+        "differences": assessment.differences.as_deref().map(texts),
+        "current": assessment.is_current,
+        "ground": assessment.reason.map(ReuseReason::name),
+        "changed": texts(&assessment.changed),
     })
 }
 
@@ -37,10 +37,10 @@ pub(super) fn print_command(maker: &Maker) -> Result<(), CliError> {
 /// Prints why the command ran, and what its next call would do.
 pub(super) fn print_reasons(
     maker: &Maker,
-    standing: &Standing,
+    assessment: &Assessment,
     file: &Path,
 ) -> Result<(), CliError> {
-    match (&maker.source, &standing.differences) {
+    match (&maker.source, &assessment.differences) {
         (Source::Team(member), _) => print_line(format_args!("The result is that of {member}."))?,
         (Source::Ran(_), Some(paths)) if !paths.is_empty() => {
             print_paths("These inputs differ from its previous run:", paths)?;
@@ -50,15 +50,15 @@ pub(super) fn print_reasons(
     if let Source::Ran(Some(reason)) = &maker.source {
         print_line(format_args!("In the team, {reason}."))?;
     }
-    if let Some(ground) = standing.ground {
+    if let Some(reason) = assessment.reason {
         print_line(format_args!(
-            "The next call would use the cached result. The reason is that {ground}."
+            "The next call would use the cached result. The reason is that {reason}."
         ))
-    } else if standing.has_same_inputs {
+    } else if assessment.has_same_inputs {
         print_line(
             "The next call would run: mesh does not know that its programs are repeatable, and it has no --repeatable.",
         )
-    } else if standing.changed.is_empty() {
+    } else if assessment.changed.is_empty() {
         print_line(format_args!(
             "The next call would run: the cache no longer has {}.",
             file.display()
@@ -66,7 +66,7 @@ pub(super) fn print_reasons(
     } else {
         print_paths(
             "The next call would run, because these inputs have changed:",
-            &standing.changed,
+            &assessment.changed,
         )
     }
 }

@@ -14,7 +14,7 @@ use crate::output::{print_bytes, print_data, print_line};
 use crate::record::Summary;
 use crate::text::{counted, escaped};
 use crate::ui::{JobLine, Verbosity};
-use crate::views::closing::{self, Closing};
+use crate::views::summary_text::{self, SummaryText};
 use crate::{exit, output, stderr};
 
 /// Number of tests that `--explain` names for each reason, unless it is `--verbose`.
@@ -164,7 +164,7 @@ impl<'a> Report<'a> {
         self.results.sort_by(|one, next| (&one.suite, &one.name).cmp(&(&next.suite, &next.name)));
     }
 
-    /// Names the failures again, and prints the closing line.
+    /// Names the failures again, and prints the summary line.
     pub(super) fn print_end(&self, summary: &Summary) {
         let steps = summary.steps();
         for result in self.results.iter().filter(|result| is_notable(result)) {
@@ -187,8 +187,8 @@ impl<'a> Report<'a> {
             Vec::from_iter(shown.map(|(count, what, _)| format!("{count} {what}"))).join(", ")
         });
         let (tests, seconds) = (counted(self.total, "test"), summary.elapsed.as_secs_f64());
-        stderr::write_line(match closing::is_for_people() {
-            true => format!("mesh: {}; {verdicts}", Closing::new(summary, None).places()),
+        stderr::write_line(match summary_text::is_for_people() {
+            true => format!("mesh: {}; {verdicts}", SummaryText::new(summary, None).places()),
             false => format!("mesh: {tests}, {verdicts}, {places}, {seconds:.1} s"),
         });
     }

@@ -112,7 +112,7 @@ impl BuildContext {
         let reach = match options.resources.elsewhere {
             _ if !options.offers_watched_calls || !options.resources.mesh => Reach::Here,
             Offload::All => Reach::All,
-            Offload::Rest | Offload::Only => Reach::Rest,
+            Offload::Overflow | Offload::Only => Reach::Overflow,
         };
         // The pass decides whether to continue, because the caller of an eager call handles its failure.
         let policy = ForcePolicy { keep_going: true, ..ForcePolicy::default() };

@@ -29,8 +29,8 @@ const ANNEX_FORMAT: Format = Format { magic: *b"\x89MANNEX\x01", ..FILE_FORMAT }
 
 const CONVICTIONS: &str = "verdicts";
 const CONVICTIONS_FORMAT: Format = Format { magic: *b"\x89MVERDS\x01", ..FILE_FORMAT };
-const STANDING: &str = "standing";
-const STANDING_FORMAT: Format = Format { magic: *b"\x89MSTAND\x01", ..FILE_FORMAT };
+const REPUTATION: &str = "standing";
+const REPUTATION_FORMAT: Format = Format { magic: *b"\x89MSTAND\x01", ..FILE_FORMAT };
 const REFUSERS: &str = "refusers";
 const REFUSERS_FORMAT: Format =
     Format { magic: *b"\x89MREFUS\x01", bytes_max: 64 * (limits::MEMBERS_KEPT as u64 + 1) };
@@ -90,21 +90,21 @@ pub(super) fn write_convictions(
 
 /// The file with this node's judgement of its workers.
 #[derive(Clone)]
-pub struct StandingFile(PathBuf);
+pub struct ReputationFile(PathBuf);
 
-impl StandingFile {
+impl ReputationFile {
     pub(super) fn beside(path: &Path) -> Self {
-        Self(path.with_file_name(STANDING))
+        Self(path.with_file_name(REPUTATION))
     }
 
     /// Reads the file; `None` if there is none.
     pub fn read<T: Serialize + DeserializeOwned>(&self) -> Result<Option<T>, MembershipError> {
-        read(&self.0, STANDING_FORMAT, |bytes| unseal(STANDING_FORMAT, bytes))
+        read(&self.0, REPUTATION_FORMAT, |bytes| unseal(REPUTATION_FORMAT, bytes))
     }
 
     /// Replaces its content.
     pub fn write(&self, content: &impl Serialize) -> Result<(), MembershipError> {
-        write(&self.0, seal(STANDING_FORMAT, content))
+        write(&self.0, seal(REPUTATION_FORMAT, content))
     }
 }
 
@@ -128,7 +128,7 @@ pub(super) fn write_refusers(
 
 /// Removes the files beside the main one.
 pub(super) fn remove_companions(path: &Path) -> Result<(), MembershipError> {
-    [ANNEX, REFUSERS, CONVICTIONS, STANDING]
+    [ANNEX, REFUSERS, CONVICTIONS, REPUTATION]
         .into_iter()
         .try_for_each(|name| remove(&path.with_file_name(name)))
 }

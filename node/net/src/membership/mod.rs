@@ -24,7 +24,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::limits;
 use mesh_protocol::membership::Registry;
-pub use mesh_protocol::membership::{Member, RevokedBy, Standing, TicketInfo};
+pub use mesh_protocol::membership::{Member, RevokedBy, TicketInfo, Validity};
 use mesh_protocol::name::Digest;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
@@ -34,7 +34,7 @@ use mesh_protocol::wire::admission::{
 };
 
 pub use self::error::{MembershipError, Unsaved};
-pub use self::file::StandingFile;
+pub use self::file::ReputationFile;
 pub(super) use self::shared::SharedMembership;
 use super::identity::{IdentityError, Key};
 use crate::fault::{self, FaultPoint};
@@ -184,12 +184,12 @@ impl Membership {
         self.registry.convict(peer, now_s).map(drop).map_err(MembershipError::denied(&self.path))
     }
 
-    /// Returns the file with the standing of volunteers.
-    pub fn standing_file(&self) -> StandingFile {
-        StandingFile::beside(&self.path)
+    /// Returns the file with the reputation of volunteers.
+    pub fn reputation_file(&self) -> ReputationFile {
+        ReputationFile::beside(&self.path)
     }
 
-    /// Performs [`Registry::forget`].
+    /// Performs [`Book::forget`](mesh_protocol::membership::Book::forget).
     pub fn forget(&mut self, peer: PeerId, now_s: u64) -> Result<(), MembershipError> {
         self.registry.forget(peer, now_s).map_err(MembershipError::denied(&self.path))
     }

@@ -27,7 +27,7 @@ use crate::membership::SharedMembership;
 pub(super) type Gossipsub =
     gossipsub::Behaviour<gossipsub::IdentityTransform, WhitelistSubscriptionFilter>;
 
-/// Kademlia, used only as a routing table. [`crate::records`] keeps the records.
+/// Kademlia, used only as a routing table. The team cache keeps the records.
 pub(super) type Kademlia = kad::Behaviour<MemoryStore>;
 
 /// Maximum number of message ids in one IHAVE or IWANT. An id takes 73 bytes, and all have to fit into one message.

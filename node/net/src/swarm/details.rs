@@ -3,7 +3,7 @@
 use mesh_protocol::peer::PeerId;
 use serde::{Deserialize, Serialize};
 
-use super::super::membership::{Member, Membership, Standing, now_s};
+use super::super::membership::{Member, Membership, Validity, now_s};
 use super::ReachReport;
 
 /// Details of a node and the members that it knows.
@@ -77,34 +77,34 @@ pub(super) fn offset_text(offset_s: i64) -> String {
 
 /// Returns the problem of this node's certificate, if it has one. `failure` is the reason of the last failed renewal.
 pub fn certificate_warning(
-    standing: Standing,
+    validity: Validity,
     failure: Option<&str>,
     now_s: u64,
 ) -> Option<String> {
     const TICKET: &str = "run `mesh join TICKET` with a new ticket from `mesh invite`";
     let failure = failure.map_or_default(|why| format!(" ({why})"));
-    Some(match standing {
+    Some(match validity {
         // A revocation has its own report.
-        Standing::Joining | Standing::Valid | Standing::Revoked => return None,
-        Standing::Expiring(at_s) => format!(
+        Validity::Joining | Validity::Valid | Validity::Revoked => return None,
+        Validity::Expiring(at_s) => format!(
             "the certificate of this machine expires in {} and has not been renewed{failure}; \
              this node must meet an admin before then",
             rough(at_s - now_s)
         ),
-        Standing::Expired(at_s) => format!(
+        Validity::Expired(at_s) => format!(
             "the certificate of this machine expired {} ago; if its clock is right, {TICKET}",
             rough(now_s - at_s)
         ),
-        Standing::NotYetValid(from_s) => format!(
+        Validity::NotYetValid(from_s) => format!(
             "the clock of this machine is behind: its certificate begins only in {}; set the \
              clock, or if it is right, {TICKET}",
             rough(from_s.saturating_sub(now_s))
         ),
-        Standing::Void => format!(
+        Validity::Void => format!(
             "the admin that renewed the certificate of this machine was revoked{failure}; members \
              refuse this node until it meets another admin"
         ),
-        Standing::Left => format!(
+        Validity::Left => format!(
             "a clone of this machine, with the same key, has left the mesh for both; {TICKET}"
         ),
     })
@@ -151,7 +151,7 @@ impl MembershipDetails {
     fn saved(membership: &Membership, why: &str) -> Self {
         let now_s = now_s();
         let away = |(_, it)| MemberDetails::new(it, Presence::Away, Some(why.to_owned()), now_s);
-        let own = certificate_warning(membership.standing(now_s), Some(why), now_s);
+        let own = certificate_warning(membership.validity(now_s), Some(why), now_s);
         let warnings = own.into_iter().chain(expiry_of_others(membership, now_s)).collect();
         Self::new(membership, membership.members().map(away).collect(), warnings, now_s)
     }
@@ -172,11 +172,11 @@ impl MembershipDetails {
             };
             MemberDetails::new(member, Presence::Absent, Some(reason), now_s)
         }));
-        let standing = membership.standing(now_s);
+        let validity = membership.validity(now_s);
         Self {
             expires_s: membership.certificate().map(|own| own.expires_s()),
-            is_cut_off: !standing.is_good() || membership.revoked_by().is_some(),
-            is_expiring: matches!(standing, Standing::Expiring(_)),
+            is_cut_off: !validity.is_good() || membership.revoked_by().is_some(),
+            is_expiring: matches!(validity, Validity::Expiring(_)),
             warnings,
             members,
             reach: None,
@@ -187,9 +187,9 @@ impl MembershipDetails {
 /// Returns the warnings that need no connection, unless a ticket is about to repair their cause.
 pub(super) fn warnings_at_start(membership: &Membership) -> Vec<String> {
     let now_s = now_s();
-    let standing = membership.standing(now_s);
-    let is_shown = !standing.is_good() && membership.issuer().is_none();
-    Vec::from_iter(certificate_warning(standing, None, now_s).filter(|_| is_shown))
+    let validity = membership.validity(now_s);
+    let is_shown = !validity.is_good() && membership.issuer().is_none();
+    Vec::from_iter(certificate_warning(validity, None, now_s).filter(|_| is_shown))
 }
 
 /// Returns a warning if the certificates of other members are not being renewed.

@@ -8,7 +8,7 @@ use super::details::{
     MemberDetails, MembershipDetails, Presence, certificate_warning, expiry_of_others, offset_text,
 };
 use super::event_loop::SwarmLoop;
-use crate::membership::{Member, Membership, Standing, now_s};
+use crate::membership::{Member, Membership, Validity, now_s};
 
 impl SwarmLoop {
     pub(super) fn peers(&self) -> Vec<MemberInfo> {
@@ -27,16 +27,16 @@ impl SwarmLoop {
         let (now_s, warnings) = (now_s(), self.warnings(true));
         let membership = self.net.membership();
         let is_large = !self.net.fits_view() && !self.net.view().is_alone();
-        let standing = membership.standing(now_s);
+        let validity = membership.validity(now_s);
         let members = membership.members().map(|(peer, member)| {
             // In a large mesh, a failure is not tried again, so that later news of the member outweigh it.
             let failure = self.absences.reason(peer, if is_large { member.seen_s } else { 0 });
-            let (presence, reason) = match (failure, standing) {
+            let (presence, reason) = match (failure, validity) {
                 _ if self.net.is_connected(peer) => (Presence::Connected, None),
-                (_, Standing::Expired(_)) => {
+                (_, Validity::Expired(_)) => {
                     (Presence::Away, Some("the certificate of this machine has expired"))
                 }
-                (_, Standing::NotYetValid(_)) => {
+                (_, Validity::NotYetValid(_)) => {
                     (Presence::Away, Some("the clock of this machine is behind its certificate"))
                 }
                 _ if membership.avoids(peer) => {
@@ -74,12 +74,12 @@ impl SwarmLoop {
     /// Returns the warnings. Unless `is_asked`, an expiry is left out until a renewal has failed.
     fn warnings(&self, is_asked: bool) -> Vec<String> {
         let (membership, now_s) = (self.net.membership(), now_s());
-        let standing = membership.standing(now_s);
+        let validity = membership.validity(now_s);
         let failure = self.renewals.failure().map(ToString::to_string);
         let is_shown =
-            is_asked || (failure.is_some() || !standing.is_good()) && membership.issuer().is_none();
+            is_asked || (failure.is_some() || !validity.is_good()) && membership.issuer().is_none();
         let mut warnings = Vec::from_iter(
-            certificate_warning(standing, failure.as_deref(), now_s).filter(|_| is_shown),
+            certificate_warning(validity, failure.as_deref(), now_s).filter(|_| is_shown),
         );
         warnings.extend(self.clock_warning(&membership));
         let remedy = "on the copy, run `mesh leave` and join with a new ticket";

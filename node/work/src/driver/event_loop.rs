@@ -11,8 +11,8 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::relocation::is_second_key;
-use mesh_protocol::sched::custody::{Custody, OutputPolicy};
 use mesh_protocol::sched::force::{DemandId, Effect, Failure, Force, Input, RunId, ThunkEvent};
+use mesh_protocol::sched::kept_outputs::{AbsentOutputs, OutputPolicy};
 use mesh_protocol::sched::offload::WorkId;
 use mesh_protocol::thunk::{Reduction, Thunk};
 use mesh_store::{Store, StoreError};
@@ -41,7 +41,7 @@ pub(super) struct DriverLoop {
     pub(super) store: Store,
     pub(super) force: Force,
     pub(super) demands: BTreeMap<DemandId, Demand>,
-    pub(super) custody: Custody,
+    pub(super) absent: AbsentOutputs,
     pub(super) outputs: OutputPolicy,
     /// Thunks that are not in the store, and may have to run again.
     pub(super) retained: BTreeMap<ThunkName, Arc<Thunk>>,
@@ -71,7 +71,7 @@ impl DriverLoop {
             store: parts.store,
             force: Force::new(parts.policy),
             demands: BTreeMap::new(),
-            custody: Custody::default(),
+            absent: AbsentOutputs::default(),
             outputs: OutputPolicy::Fetch,
             retained: BTreeMap::new(),
             commands: BTreeMap::new(),
@@ -124,13 +124,13 @@ impl DriverLoop {
         // Nothing may start before the thunks that read kept outputs wait for these again.
         self.apply(Input::Slots(0));
         self.apply(Input::ExecutorLost);
-        self.on_lost(self.custody.absent().collect());
+        self.on_lost(self.absent.absent().collect());
         self.set_slots(self.slots);
     }
 
     fn on_message(&mut self, message: LeasingEvent) {
         match message {
-            LeasingEvent::Kept(kept) => self.custody.record_kept(kept),
+            LeasingEvent::Kept(kept) => self.absent.record_kept(kept),
             LeasingEvent::Arrived(names) => self.on_arrived(&names),
             LeasingEvent::Lost(names) => self.on_lost(names),
             LeasingEvent::Ended(run, Ok(outputs)) if self.has_lost_output(&outputs) => {
@@ -346,7 +346,7 @@ impl DriverLoop {
             }
             Effect::Restore { thunk, relocated, relocation } => {
                 let restored =
-                    in_place(|| restore(&self.store, &self.custody, &relocation, thunk, relocated));
+                    in_place(|| restore(&self.store, &self.absent, &relocation, thunk, relocated));
                 let outputs = restored.unwrap_or_else(|error| {
                     // The thunk then runs at its own path.
                     tracing::warn!(%thunk, %error, "cannot convert the result of a relocated step");
@@ -455,7 +455,7 @@ impl DriverLoop {
     }
 
     fn alias(&self, thunk: ThunkName, same_as: ThunkName) -> Result<(), StoreError> {
-        in_place(|| match find_available(&self.store, &self.custody, same_as)? {
+        in_place(|| match find_available(&self.store, &self.absent, same_as)? {
             Some(known) => {
                 let mut alias = Reduction { thunk, ..(*known).clone() };
                 if self.store.trust().accepts_unconfirmed() {

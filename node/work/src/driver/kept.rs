@@ -1,4 +1,4 @@
-//! A driver's part in [custody](mesh_protocol::sched::custody): it waits for outputs that workers
+//! A driver's part in [kept outputs](mesh_protocol::sched::kept_outputs): it waits for outputs that workers
 //! keep, and has lost ones made again.
 
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use mesh_node_net::in_place::in_place;
 use mesh_protocol::graph::{FailureCause, Outputs, Progress};
 use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
-use mesh_protocol::sched::custody::{OutputPolicy, Waiter};
 use mesh_protocol::sched::force::{DemandId, ForceError, Input, RunId};
+use mesh_protocol::sched::kept_outputs::{OutputPolicy, Waiter};
 use mesh_protocol::thunk::{OutputObject, Thunk};
 
 use super::{Answer, DriverLoop};
@@ -60,9 +60,9 @@ impl DriverLoop {
     }
 
     fn wait(&mut self, waiter: Waiter, names: impl IntoIterator<Item = ValueName>) {
-        match self.custody.wait(waiter, names) {
+        match self.absent.wait(waiter, names) {
             Some(new) => {
-                for some in new.chunks(limits::CUSTODY_NAMES) {
+                for some in new.chunks(limits::KEPT_OUTPUT_NAMES) {
                     self.executors.send(LeasingRequest::Bring(some.to_vec()));
                 }
             }
@@ -84,19 +84,18 @@ impl DriverLoop {
     }
 
     pub(super) fn on_arrived(&mut self, names: &[ValueName]) {
-        for waiter in self.custody.record_arrival(names) {
+        for waiter in self.absent.record_arrival(names) {
             self.release(waiter);
         }
     }
 
     pub(super) fn on_lost(&mut self, names: Vec<ValueName>) {
         let (here, gone): (Vec<_>, Vec<_>) = in_place(|| {
-            let own =
-                names.into_iter().filter(|name| self.custody.has_common_root(*name).is_some());
+            let own = names.into_iter().filter(|name| self.absent.has_common_root(*name).is_some());
             own.partition(|name| self.store.contains(name.digest()))
         });
         self.on_arrived(&here);
-        let (lost, waiters) = self.custody.record_loss(&gone);
+        let (lost, waiters) = self.absent.record_loss(&gone);
         if lost.is_empty() {
             return;
         }
@@ -104,7 +103,7 @@ impl DriverLoop {
             outputs = lost.len(),
             "a worker with kept outputs is gone; making them again"
         );
-        if self.custody.has_lost_often() {
+        if self.absent.has_lost_often() {
             self.executors.send(LeasingRequest::Outputs(OutputPolicy::Fetch));
         }
         // This stops the runs among the waiters.
@@ -128,7 +127,7 @@ impl DriverLoop {
     /// Returns true if a worker was lost between its receipt and the end of its run.
     pub(super) fn has_lost_output(&self, outputs: &Outputs) -> bool {
         let mut lost =
-            outputs.values().map(OutputObject::object).filter(|it| self.custody.is_lost(*it));
+            outputs.values().map(OutputObject::object).filter(|it| self.absent.is_lost(*it));
         lost.any(|name| !in_place(|| self.store.contains(name.digest())))
     }
 }

@@ -26,8 +26,8 @@ use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{OutputRef, ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::relocation::{Relocation, SecondKey};
-pub use mesh_protocol::sched::custody::OutputPolicy;
 use mesh_protocol::sched::force::{ForceError, ForcePolicy};
+pub use mesh_protocol::sched::kept_outputs::OutputPolicy;
 use mesh_protocol::sched::offload::{OffloadPolicy, Offloader, OwnPart, Reach, WorkId};
 use mesh_protocol::thunk::{OutputObject, Thunk};
 use mesh_sandbox::Engine;
@@ -52,7 +52,7 @@ type Answer = Result<OutputObject, ForceError>;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Offload {
     /// Thunks for which this machine has no slot.
-    Rest,
+    Overflow,
     /// All thunks that they can run.
     All,
     /// All thunks, because this machine cannot run any. A program that fails there has failed.
@@ -62,7 +62,7 @@ pub enum Offload {
 impl From<Offload> for OwnPart {
     fn from(offload: Offload) -> Self {
         match offload {
-            Offload::Rest => Self::Cores,
+            Offload::Overflow => Self::Cores,
             Offload::All => Self::Returns,
             Offload::Only => Self::UnisolatedReturns,
         }

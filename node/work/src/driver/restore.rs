@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Tag, ThunkName, ValueName};
 use mesh_protocol::relocation::Relocation;
-use mesh_protocol::sched::custody::Custody;
+use mesh_protocol::sched::kept_outputs::AbsentOutputs;
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk, is_cut};
 use mesh_store::{Store, StoreError};
 
@@ -33,20 +33,20 @@ pub fn find_result(
     let relocated = relocation.and_then(|relocation| Some((relocation, relocation.thunk(thunk)?)));
     let Some((relocation, relocated)) = relocated else { return Ok(None) };
     let Ok((relocated, _)) = relocated.encode() else { return Ok(None) };
-    restore(store, &Custody::default(), relocation, name, relocated)
+    restore(store, &AbsentOutputs::default(), relocation, name, relocated)
 }
 
 /// Finds the result of a thunk whose values are in the store, or kept by workers for this build.
 pub(super) fn find_available(
     store: &Store,
-    custody: &Custody,
+    absent: &AbsentOutputs,
     thunk: ThunkName,
 ) -> Result<Option<Arc<Reduction>>, StoreError> {
     let complete = store.find_reduction(thunk)?;
-    if complete.is_some() || custody.absent().next().is_none() {
+    if complete.is_some() || absent.absent().next().is_none() {
         return Ok(complete);
     }
-    let is_kept = |name| custody.has_common_root(name).is_some();
+    let is_kept = |name| absent.has_common_root(name).is_some();
     let is_available = |it: &Reduction| {
         it.values().any(is_kept)
             && it.values().all(|name| is_kept(name) || store.contains(name.digest()))
@@ -58,14 +58,14 @@ pub(super) fn find_available(
 /// is no result, or if it cannot be converted because the path of the project matters.
 pub(super) fn restore(
     store: &Store,
-    custody: &Custody,
+    absent: &AbsentOutputs,
     relocation: &Relocation,
     name: ThunkName,
     relocated: ThunkName,
 ) -> Result<Option<Arc<Reduction>>, StoreError> {
-    let Some(known) = find_available(store, custody, relocated)? else { return Ok(None) };
+    let Some(known) = find_available(store, absent, relocated)? else { return Ok(None) };
     let Reduction { mut outputs, mut stdout, mut stderr, .. } = (*known).clone();
-    if !restore_available(store, custody, relocation, &mut outputs, [&mut stdout, &mut stderr])? {
+    if !restore_available(store, absent, relocation, &mut outputs, [&mut stdout, &mut stderr])? {
         return Ok(None);
     }
     let restored = Reduction { thunk: name, outputs, stdout, stderr, ..(*known).clone() };
@@ -81,12 +81,12 @@ pub fn restore_outputs(
     outputs: &mut BTreeMap<Tag, OutputObject>,
     streams: [&mut ValueName; 2],
 ) -> Result<bool, StoreError> {
-    restore_available(store, &Custody::default(), relocation, outputs, streams)
+    restore_available(store, &AbsentOutputs::default(), relocation, outputs, streams)
 }
 
 fn restore_available(
     store: &Store,
-    custody: &Custody,
+    absent: &AbsentOutputs,
     relocation: &Relocation,
     outputs: &mut BTreeMap<Tag, OutputObject>,
     streams: [&mut ValueName; 2],
@@ -94,7 +94,7 @@ fn restore_available(
     for (tag, output) in outputs {
         // Only frontends of compilers and binutils allow the relocation. Their outputs are files.
         let OutputObject::File { name, .. } = output else { return Ok(false) };
-        match custody.has_common_root(*name) {
+        match absent.has_common_root(*name) {
             _ if relocation.accepts(tag) => continue,
             Some(false) => continue,
             // Workers do not keep the files that could be converted.

@@ -151,7 +151,7 @@ fn thunk(label: &str) -> Thunk {
 
 #[tokio::test]
 async fn a_thunk_that_a_member_ran_does_not_run_here() {
-    let mut world = World::new(Offload::Rest);
+    let mut world = World::new(Offload::Overflow);
     let (name, demand) = world.demand("a").await;
     let run = world.ready().await;
     let made = outcome(&world.store, 0);
@@ -173,7 +173,7 @@ async fn a_thunk_that_a_member_ran_does_not_run_here() {
 #[tokio::test]
 async fn a_thunk_that_fails_elsewhere_is_retried_here_whatever_the_cause() {
     for class in [FailureClass::Program, FailureClass::Machine] {
-        let mut world = World::new(Offload::Rest);
+        let mut world = World::new(Offload::Overflow);
         let (_, demand) = world.demand("a").await;
         let run = world.ready().await;
         world.fail(run, class).await;
@@ -184,7 +184,7 @@ async fn a_thunk_that_fails_elsewhere_is_retried_here_whatever_the_cause() {
 
 #[tokio::test]
 async fn a_program_that_failed_on_this_machines_node_is_not_retried() {
-    let mut world = World::new(Offload::Rest);
+    let mut world = World::new(Offload::Overflow);
     let (name, demand) = world.demand("a").await;
     let run = world.ready().await;
     world.events.send(LeasingEvent::Started(name, None)).await.unwrap();
@@ -245,7 +245,7 @@ async fn a_worker_may_fetch_inputs_before_thunks_run_here() {
 async fn a_build_that_runs_elsewhere_wants_no_slots_here() {
     for (offload, slots, load) in [
         (Offload::All, 0, Load { running: 0, wanted: 0 }),
-        (Offload::Rest, 2, Load { running: 1, wanted: 7 }),
+        (Offload::Overflow, 2, Load { running: 1, wanted: 7 }),
     ] {
         let mut world = World::new(offload);
         let request = world.requests.recv().await;

@@ -54,7 +54,7 @@ use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::lease::{self, LeasePolicy};
-use mesh_protocol::sched::reputation::{Fault, PeerReputation};
+use mesh_protocol::sched::reliability::{Fault, PeerReliability};
 use mesh_protocol::sched::sharing::Treatment;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::Span;
@@ -149,8 +149,8 @@ pub struct LeasingStatus {
     pub recalls: RecallCounts,
     /// Number of others' thunks that ended here, by result.
     pub ended: JobCounts,
-    /// Reputation of workers; `None` is this machine.
-    pub scores: Vec<(Option<PeerId>, PeerReputation)>,
+    /// Reliability of workers; `None` is this machine.
+    pub scores: Vec<(Option<PeerId>, PeerReliability)>,
     /// Distributions of the durations of thunks.
     pub durations: Durations,
     /// Number of thunks and commands of this machine that wait for a slot.

@@ -1,5 +1,5 @@
 //! Oversight of workers: audits of trusted members; offers, trials, convictions and withdrawals for volunteers; and the
-//! file with the standing of all of them.
+//! file with the reputation of all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,19 +7,19 @@ use std::time::SystemTime;
 
 use mesh_node_cache::Acceptance;
 use mesh_node_net::Topic;
-use mesh_node_net::membership::{StandingFile, now_s};
+use mesh_node_net::membership::{ReputationFile, now_s};
 use mesh_node_net::swarm::SwarmHandle;
 use mesh_protocol::codec::Message as _;
 use mesh_protocol::disclosure::Audience;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::audit::{
-    AuditRecords, AuditResult, Audits, Finding, Judgement, Standings, Summary, Volunteers,
+    AuditRecords, AuditResult, Audits, Finding, Judgement, Reputations, Summary, Volunteers,
 };
 use mesh_protocol::sched::lease::{Dispute, Input, Leases, PendingResult, Verification};
 use mesh_protocol::sched::offer::{self, Offerer};
 use mesh_protocol::time::Time;
-use mesh_protocol::wire::standing::Testimony;
+use mesh_protocol::wire::reputation::Endorsement;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, oneshot, watch};
 
@@ -40,25 +40,25 @@ const COMMAND_CHARS: usize = 80;
 pub struct Oversight {
     /// The network, which convicts.
     pub swarm: SwarmHandle,
-    /// File of the standing.
-    pub file: StandingFile,
+    /// File of the reputation.
+    pub file: ReputationFile,
     /// Reads results.
     pub summarize: Option<Summarizer>,
-    /// Receives the standing that other members should know.
-    pub testimony: watch::Sender<Testimony>,
+    /// Receives the reputation that other members should know.
+    pub endorsement: watch::Sender<Endorsement>,
 }
 
 impl Oversight {
     fn testify(&self, volunteers: &Volunteers) {
-        let new = volunteers.testimony();
-        self.testimony.send_if_modified(|known| std::mem::replace(known, new) != *known);
+        let new = volunteers.endorsement();
+        self.endorsement.send_if_modified(|known| std::mem::replace(known, new) != *known);
     }
 }
 
 impl Leasing {
-    /// Passes on the standing of volunteers that a member has shared.
-    pub async fn adopt(&self, member: PeerId, testimony: Testimony) {
-        let event = VolunteerEvent::Testified(member, Box::new(testimony));
+    /// Passes on the reputation of volunteers that a member has shared.
+    pub async fn adopt(&self, member: PeerId, endorsement: Endorsement) {
+        let event = VolunteerEvent::Testified(member, Box::new(endorsement));
         self.send(LeasingMessage::Volunteers(event)).await;
     }
 }
@@ -67,7 +67,7 @@ impl Leasing {
 #[derive(Default, Serialize, Deserialize)]
 struct Saved {
     audits: AuditRecords,
-    standings: Standings,
+    reputations: Reputations,
     ledger: Ledger,
 }
 
@@ -89,7 +89,7 @@ pub(super) struct Overseer {
     ledger: Ledger,
     /// True if the audits or the ledger differ from the file.
     has_unsaved: bool,
-    /// Version of the standings in the file.
+    /// Version of the reputations in the file.
     saved_version: u64,
     is_saving: bool,
     is_sweep_due: bool,
@@ -193,7 +193,7 @@ impl Overseer {
             thunk: Arc::clone(&result.thunk),
             reported: result.reduction.clone(),
             // Without a reader of watched commands, an audit replaces their results, and judges nobody.
-            summarize: summarize.unwrap_or(|_, _, _| Summary::Chance),
+            summarize: summarize.unwrap_or(|_, _, _| Summary::Random),
             executor: self.executor.clone(),
             permits: Arc::clone(&self.permits),
         })
@@ -222,7 +222,7 @@ impl Overseer {
         judgement
     }
 
-    /// Continues with the saved standing of the workers, and returns that of the volunteers.
+    /// Continues with the saved reputation of the workers, and returns that of the volunteers.
     pub(super) fn restore(
         &mut self,
         oversight: Oversight,
@@ -231,7 +231,7 @@ impl Overseer {
         tasks: &mut Tasks,
     ) -> Volunteers {
         let saved = oversight.file.read().map(Option::unwrap_or_default).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot read the standing of the workers; all of them are new");
+            tracing::warn!(%error, "cannot read the reputation of the workers; all of them are new");
             let mut saved = Saved::default();
             saved.ledger.is_memo_stale = true;
             saved
@@ -243,8 +243,8 @@ impl Overseer {
             (saved.ledger.is_memo_stale, saved.ledger.is_memo_stale);
         (self.ledger, self.oversight) = (saved.ledger, Some(oversight));
         // No trial has excused them.
-        saved.standings.disputed().for_each(|peer| self.withdraw(peer));
-        let volunteers = Volunteers::new(saved.standings, check_permille, seed);
+        saved.reputations.disputed().for_each(|peer| self.withdraw(peer));
+        let volunteers = Volunteers::new(saved.reputations, check_permille, seed);
         self.oversight.iter().for_each(|it| it.testify(&volunteers));
         volunteers.liars().for_each(|peer| self.convict(peer, tasks));
         volunteers
@@ -266,8 +266,8 @@ impl Overseer {
             VolunteerEvent::Notices(reply) => {
                 drop(reply.send(self.ledger.notices(&self.on_trial, now_s())));
             }
-            VolunteerEvent::Testified(member, testimony) => {
-                return Vec::from_iter(self.screen(member, testimony).map(Input::Testimony));
+            VolunteerEvent::Testified(member, endorsement) => {
+                return Vec::from_iter(self.screen(member, endorsement).map(Input::Endorsement));
             }
             VolunteerEvent::Adjourned(peer) => self.withdraw(peer),
             VolunteerEvent::Decided(dispute, result) => {
@@ -293,12 +293,16 @@ impl Overseer {
         Vec::new()
     }
 
-    /// Returns the part of a member's testimony that counts.
-    fn screen(&self, member: PeerId, mut testimony: Box<Testimony>) -> Option<Box<Testimony>> {
+    /// Returns the part of a member's endorsement that counts.
+    fn screen(
+        &self,
+        member: PeerId,
+        mut endorsement: Box<Endorsement>,
+    ) -> Option<Box<Endorsement>> {
         let swarm = &self.oversight.as_ref()?.swarm;
-        testimony.proven.retain(|volunteer, _| !swarm.is_excluded(*volunteer));
-        // An owner who verifies the results of members does not believe their testimonies either.
-        self.proven().is_none_or(|proven| proven.contains(&member)).then_some(testimony)
+        endorsement.proven.retain(|volunteer, _| !swarm.is_excluded(*volunteer));
+        // An owner who verifies the results of members does not believe their endorsements either.
+        self.proven().is_none_or(|proven| proven.contains(&member)).then_some(endorsement)
     }
 
     fn on_exclusions(&mut self, volunteers: &Volunteers) -> Vec<Input> {
@@ -414,17 +418,18 @@ impl Overseer {
     /// Writes the file, if its content has changed.
     pub(super) fn save(&mut self, volunteers: &Volunteers, tasks: &mut Tasks) {
         let Some(oversight) = &self.oversight else { return };
-        let (standings, version) = volunteers.standings();
+        let (reputations, version) = volunteers.reputations();
         if self.is_saving || !self.has_unsaved && version == self.saved_version {
             return;
         }
         (self.is_saving, self.has_unsaved, self.saved_version) = (true, false, version);
         oversight.testify(volunteers);
         let (file, ledger) = (oversight.file.clone(), self.ledger.clone());
-        let saved = Saved { audits: self.audits.records(), standings: standings.clone(), ledger };
+        let saved =
+            Saved { audits: self.audits.records(), reputations: reputations.clone(), ledger };
         tasks.spawn_blocking(TaskResult::Volunteers(VolunteerEvent::Saved), move || {
             if let Err(error) = file.write(&saved) {
-                tracing::error!(%error, "cannot save the standing of the workers");
+                tracing::error!(%error, "cannot save the reputation of the workers");
             }
             TaskResult::Volunteers(VolunteerEvent::Saved)
         });

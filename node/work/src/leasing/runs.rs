@@ -8,8 +8,8 @@ use mesh_protocol::graph::Outputs;
 use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::sched::custody::OutputPolicy;
 use mesh_protocol::sched::force::{Failure, RunId};
+use mesh_protocol::sched::kept_outputs::OutputPolicy;
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::sched::twins::Twins;
 use mesh_protocol::thunk::{Reduction, Thunk};
@@ -168,7 +168,7 @@ impl Runs {
         event: fn(Vec<ValueName>) -> LeasingEvent,
     ) {
         for client in self.policies.keys() {
-            let chunks = names.chunks(limits::CUSTODY_NAMES);
+            let chunks = names.chunks(limits::KEPT_OUTPUT_NAMES);
             self.events.extend(chunks.map(|names| (*client, event(names.to_vec()))));
         }
     }

@@ -16,7 +16,7 @@ use mesh_protocol::thunk::Reduction;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::wire::claim::LeaseId;
 use mesh_protocol::wire::offer::Offer;
-use mesh_protocol::wire::standing::Testimony;
+use mesh_protocol::wire::reputation::Endorsement;
 use tokio::sync::oneshot;
 use tokio::task::{AbortHandle, Id, JoinSet};
 
@@ -110,8 +110,8 @@ pub(crate) enum VolunteerEvent {
     /// There are new convictions or revocations.
     Exclusions,
     Notices(oneshot::Sender<Notices>),
-    /// This member has shared the standing of its volunteers.
-    Testified(PeerId, Box<Testimony>),
+    /// This member has shared the reputation of its volunteers.
+    Testified(PeerId, Box<Endorsement>),
     /// The trial of this volunteer has only its last run left, which must wait for the next minute.
     Adjourned(PeerId),
     Decided(Arc<Dispute>, Option<AuditResult>),

@@ -300,7 +300,7 @@ impl Renewals {
     fn can_abandon(&self, node: &Context<'_, impl SigningKey>) -> bool {
         self.repair
             .as_ref()
-            .is_some_and(|it| it.is_awaited || node.registry.standing(node.now_s).is_good())
+            .is_some_and(|it| it.is_awaited || node.registry.validity(node.now_s).is_good())
     }
 
     fn abandon(

@@ -120,7 +120,7 @@ fn repairing(now_s: u64) -> (Node, Bench) {
 }
 
 #[test]
-fn a_member_in_good_standing_gives_up_a_ticket() {
+fn a_member_in_good_validity_gives_up_a_ticket() {
     let (_, mut bench) = repairing(day(1));
     assert_eq!(bench.send(Input::IssuerMissed), []);
     assert_eq!(

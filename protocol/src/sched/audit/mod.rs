@@ -29,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::trial::{Trial, TrialStep};
-pub use self::volunteers::{Ballot, Need, Standings, Volunteers};
+pub use self::volunteers::{Ballot, Need, Reputations, Volunteers};
 pub use self::watched::{Finding, Summary};
 pub use self::work::{Answer, Work};
 use crate::graph::Outputs;
@@ -92,7 +92,7 @@ impl AuditRuns {
 
 /// Audit record of one peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-enum Standing {
+enum AuditRecord {
     /// Number of consecutive audits that agreed.
     Agreed(u32),
     Liar,
@@ -100,14 +100,14 @@ enum Standing {
 
 /// The facts about trusted members that survive a restart.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct AuditRecords(BTreeMap<PeerId, Standing>);
+pub struct AuditRecords(BTreeMap<PeerId, AuditRecord>);
 
 /// State machine for audits. One per node.
 #[derive(Debug)]
 pub struct Audits {
     share_permille: u32,
     random: Random,
-    peers: BTreeMap<PeerId, Standing>,
+    peers: BTreeMap<PeerId, AuditRecord>,
 }
 
 impl Audits {
@@ -129,7 +129,7 @@ impl Audits {
 
     /// Returns the peers that have returned a false result, if anything is audited.
     pub fn liars(&self) -> Vec<PeerId> {
-        let liars = self.peers.iter().filter(|(_, it)| self.is_on() && **it == Standing::Liar);
+        let liars = self.peers.iter().filter(|(_, it)| self.is_on() && **it == AuditRecord::Liar);
         liars.map(|(peer, _)| *peer).collect()
     }
 
@@ -142,7 +142,7 @@ impl Audits {
     pub fn wants(&mut self, peer: PeerId) -> bool {
         self.is_on()
             && match self.peers.get(&peer) {
-                Some(Standing::Agreed(times)) if *times >= limits::AUDITS_PROVEN => {
+                Some(AuditRecord::Agreed(times)) if *times >= limits::AUDITS_PROVEN => {
                     self.random.permille(self.share_permille.into())
                 }
                 _ => true,
@@ -157,7 +157,7 @@ impl Audits {
     /// Records the finding of an audit of this peer, and returns its consequences.
     pub fn judge(&mut self, peer: PeerId, finding: Finding) -> Judgement {
         let was_proven =
-            matches!(self.peers.get(&peer), Some(Standing::Agreed(limits::AUDITS_PROVEN..)));
+            matches!(self.peers.get(&peer), Some(AuditRecord::Agreed(limits::AUDITS_PROVEN..)));
         match finding {
             Finding::Audited(result) => self.record(peer, result),
             Finding::Doubt | Finding::Open => self.doubt(peer),
@@ -172,23 +172,23 @@ impl Audits {
     pub fn record(&mut self, peer: PeerId, result: AuditResult) {
         if self.peers.len() >= limits::SCORES_KEPT && !self.peers.contains_key(&peer) {
             // An evicted peer is new again, and audited. Liars are never evicted.
-            let honest = self.peers.iter().find(|(_, standing)| **standing != Standing::Liar);
+            let honest = self.peers.iter().find(|(_, record)| **record != AuditRecord::Liar);
             let Some(forgotten) = honest.map(|(peer, _)| *peer) else { return };
             self.peers.remove(&forgotten);
         }
-        let standing = self.peers.entry(peer).or_insert(Standing::Agreed(0));
-        match (*standing, result) {
-            (Standing::Agreed(times), AuditResult::Agrees) => {
-                *standing = Standing::Agreed(times.saturating_add(1));
+        let record = self.peers.entry(peer).or_insert(AuditRecord::Agreed(0));
+        match (*record, result) {
+            (AuditRecord::Agreed(times), AuditResult::Agrees) => {
+                *record = AuditRecord::Agreed(times.saturating_add(1));
             }
-            (_, AuditResult::FalseResult) => *standing = Standing::Liar,
-            (Standing::Liar, _) | (_, AuditResult::Varies) => {}
+            (_, AuditResult::FalseResult) => *record = AuditRecord::Liar,
+            (AuditRecord::Liar, _) | (_, AuditResult::Varies) => {}
         }
     }
 
     /// Audits every result of a peer again, as if it were new.
     pub fn doubt(&mut self, peer: PeerId) {
-        if let Some(Standing::Agreed(times)) = self.peers.get_mut(&peer) {
+        if let Some(AuditRecord::Agreed(times)) = self.peers.get_mut(&peer) {
             *times = 0;
         }
     }
@@ -196,7 +196,7 @@ impl Audits {
     /// Returns the peers whose results are mostly accepted without an audit.
     pub fn proven(&self) -> BTreeSet<PeerId> {
         let proven = self.peers.iter().filter(
-            |(_, s)| matches!(s, Standing::Agreed(times) if *times >= limits::AUDITS_PROVEN),
+            |(_, s)| matches!(s, AuditRecord::Agreed(times) if *times >= limits::AUDITS_PROVEN),
         );
         proven.map(|(peer, _)| *peer).collect()
     }
@@ -297,6 +297,6 @@ mod tests {
             audits.record(PeerId(bytes), AuditResult::Agrees);
         }
         assert!(audits.peers.len() <= limits::SCORES_KEPT);
-        assert_eq!(audits.peers.get(&PEER), Some(&Standing::Liar));
+        assert_eq!(audits.peers.get(&PEER), Some(&AuditRecord::Liar));
     }
 }

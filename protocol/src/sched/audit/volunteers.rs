@@ -1,4 +1,4 @@
-//! Standing of volunteers: decides which of their results need a second run, and who has lied.
+//! Reputation of volunteers: decides which of their results need a second run, and who has lied.
 //!
 //! Goals: no result counts on the word of volunteers that have earned no trust, however many agree; identities of one
 //! ticket never confirm each other; no honest volunteer is convicted, whatever its machine and the other volunteers are
@@ -29,7 +29,7 @@ use crate::sched::changes::Changes;
 use crate::sched::estimate::Kind;
 use crate::time::{Span, Time};
 use crate::wire::admission::Cohort;
-use crate::wire::standing::Testimony;
+use crate::wire::reputation::Endorsement;
 
 /// Number of confirmed results from which a volunteer has the lowest rate of checks.
 const AGREED_MAX: u32 = 1000 / limits::REPLICAS_PERMILLE;
@@ -62,7 +62,7 @@ pub enum Need {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Standing {
+struct Reputation {
     cohort: Cohort,
     /// Number of confirmed results since the last doubt.
     agreed: u32,
@@ -80,7 +80,7 @@ struct Standing {
     is_liar: bool,
 }
 
-impl Standing {
+impl Reputation {
     fn new(cohort: Cohort) -> Self {
         Self {
             cohort,
@@ -135,8 +135,8 @@ impl KindRecord {
 
 /// The facts about volunteers that survive a restart.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Standings {
-    peers: BTreeMap<PeerId, Standing>,
+pub struct Reputations {
+    peers: BTreeMap<PeerId, Reputation>,
     kinds: BTreeMap<Kind, KindRecord>,
     varying: BTreeSet<u64>,
     /// Commands for which a volunteer has returned another result than a trusted member.
@@ -145,7 +145,7 @@ pub struct Standings {
     breaches: BTreeMap<Cohort, u32>,
 }
 
-impl Standings {
+impl Reputations {
     /// Returns the volunteers whose trials have not ended.
     pub fn disputed(&self) -> impl Iterator<Item = PeerId> {
         self.peers.iter().filter(|(_, it)| it.is_disputed).map(|(peer, _)| *peer)
@@ -160,10 +160,10 @@ fn insert_within(commands: &mut BTreeSet<u64>, command: u64, len_max: usize) -> 
     commands.insert(command)
 }
 
-/// State machine for the standing of volunteers. One per requester.
+/// State machine for the reputation of volunteers. One per requester.
 #[derive(Debug)]
 pub struct Volunteers {
-    saved: Standings,
+    saved: Reputations,
     /// Number of changes of `saved`.
     version: u64,
     spot_permille: u32,
@@ -174,23 +174,23 @@ pub struct Volunteers {
     waiting_len: usize,
     /// Volunteers that a trial has found guilty, which each comparison looks for.
     suspects: BTreeSet<PeerId>,
-    /// Volunteers whose standing or allowance has changed.
+    /// Volunteers whose reputation or allowance has changed.
     pub(crate) changes: Changes<PeerId>,
 }
 
 impl Default for Volunteers {
     fn default() -> Self {
-        Self::new(Standings::default(), 0, 0)
+        Self::new(Reputations::default(), 0, 0)
     }
 }
 
 impl Volunteers {
     /// Continues with saved facts. Trusted members compute at least this share of results again, in thousandths. The
     /// seed must be secret, so that volunteers cannot predict their checks.
-    pub fn new(mut saved: Standings, spot_permille: u32, seed: u64) -> Self {
-        for standing in saved.peers.values_mut().filter(|it| it.is_disputed) {
-            standing.is_disputed = false;
-            standing.demote();
+    pub fn new(mut saved: Reputations, spot_permille: u32, seed: u64) -> Self {
+        for reputation in saved.peers.values_mut().filter(|it| it.is_disputed) {
+            reputation.is_disputed = false;
+            reputation.demote();
         }
         let spot_permille = spot_permille.max(limits::SPOT_CHECKS_PERMILLE);
         let suspects = saved.peers.iter().filter(|(_, it)| !it.suspected.is_empty());
@@ -207,11 +207,11 @@ impl Volunteers {
     }
 
     /// Returns the facts to save, and a number that grows when they change.
-    pub fn standings(&self) -> (&Standings, u64) {
+    pub fn reputations(&self) -> (&Reputations, u64) {
         (&self.saved, self.version)
     }
 
-    /// Returns the volunteers that have a standing.
+    /// Returns the volunteers that have a reputation.
     pub fn known(&self) -> impl Iterator<Item = PeerId> {
         self.saved.peers.keys().copied()
     }
@@ -221,8 +221,8 @@ impl Volunteers {
         self.saved.peers.iter().filter(|(_, it)| it.is_liar).map(|(peer, _)| *peer)
     }
 
-    /// Returns the standing of a volunteer against which nothing is pending.
-    fn good(&self, peer: PeerId) -> Option<&Standing> {
+    /// Returns the reputation of a volunteer against which nothing is pending.
+    fn good(&self, peer: PeerId) -> Option<&Reputation> {
         self.saved.peers.get(&peer).filter(|it| !it.is_disputed && !it.is_liar)
     }
 
@@ -250,7 +250,7 @@ impl Volunteers {
 
     /// Returns true if a volunteer may run any program.
     pub(crate) fn is_blameless(&self, peer: PeerId) -> bool {
-        self.saved.peers.get(&peer).is_none_or(Standing::is_blameless)
+        self.saved.peers.get(&peer).is_none_or(Reputation::is_blameless)
     }
 
     /// Returns true if a volunteer is on trial, or convicted.
@@ -261,8 +261,8 @@ impl Volunteers {
     /// Returns the number of confirmed results that a volunteer lacks: all if it has never returned one, and `None` if it is
     /// proven.
     pub(crate) fn lacks(&self, (peer, cohort): (PeerId, Cohort)) -> Option<u32> {
-        let Some(standing) = self.saved.peers.get(&peer) else { return Some(u32::MAX) };
-        (!self.is_proven(peer)).then(|| self.probation(cohort).saturating_sub(standing.agreed))
+        let Some(reputation) = self.saved.peers.get(&peer) else { return Some(u32::MAX) };
+        (!self.is_proven(peer)).then(|| self.probation(cohort).saturating_sub(reputation.agreed))
     }
 
     /// Returns the number of cores that a volunteer's leases may have. A new one gets only as many thunks as it needs
@@ -324,7 +324,7 @@ impl Volunteers {
                 self.changes.insert(peer);
             }
         }
-        peers.entry(ballot.peer).or_insert_with(|| Standing::new(ballot.cohort));
+        peers.entry(ballot.peer).or_insert_with(|| Reputation::new(ballot.cohort));
     }
 
     /// Records that ballots no longer wait.
@@ -389,7 +389,7 @@ impl Volunteers {
         self.changes = Changes::ALL;
     }
 
-    fn change(&mut self, peer: PeerId, change: impl FnOnce(&mut Standing)) {
+    fn change(&mut self, peer: PeerId, change: impl FnOnce(&mut Reputation)) {
         self.saved.peers.entry(peer).and_modify(change);
         self.changes.insert(peer);
         self.version += 1;
@@ -437,7 +437,7 @@ impl Volunteers {
 
     /// Makes a volunteer earn its trust again.
     pub(crate) fn demote(&mut self, peer: PeerId) {
-        self.change(peer, Standing::demote);
+        self.change(peer, Reputation::demote);
     }
 
     /// Records the end of a trial; `None` if it has proved nothing.
@@ -476,7 +476,7 @@ impl Volunteers {
         if !self.saved.kinds.get(&kind).is_some_and(|it| it.confirmed > 0 && !it.varies()) {
             return Vec::new();
         }
-        let is_guilty = |it: &Standing| !it.is_liar && it.suspected.contains(&kind);
+        let is_guilty = |it: &Reputation| !it.is_liar && it.suspected.contains(&kind);
         let suspects = self.suspects.iter().copied();
         let liars =
             Vec::from_iter(suspects.filter(|it| self.saved.peers.get(it).is_some_and(is_guilty)));
@@ -495,50 +495,50 @@ impl Volunteers {
         self.version += 1;
     }
 
-    /// Returns the standing to share with other trusted members. Its numbers end where they cease to matter, so that
+    /// Returns the reputation to share with other trusted members. Its numbers end where they cease to matter, so that
     /// it seldom changes.
-    pub fn testimony(&self) -> Testimony {
-        let Standings { peers, kinds, breaches, .. } = &self.saved;
+    pub fn endorsement(&self) -> Endorsement {
+        let Reputations { peers, kinds, breaches, .. } = &self.saved;
         let proven = peers.iter().filter(|(peer, it)| self.is_proven(**peer) && it.is_blameless());
         let proven = proven.map(|(peer, it)| (*peer, (it.cohort, it.agreed.min(AGREED_MAX))));
         let kinds = kinds.iter().filter(|(_, it)| it.missing() == 0).map(|(kind, _)| *kind);
         let breaches = breaches.iter().map(|(cohort, count)| (*cohort, *count));
-        Testimony {
-            proven: proven.take(limits::TESTIMONY_ENTRIES).collect(),
-            kinds: kinds.take(limits::TESTIMONY_ENTRIES).collect(),
-            breaches: breaches.take(limits::TESTIMONY_ENTRIES).collect(),
+        Endorsement {
+            proven: proven.take(limits::ENDORSEMENT_ENTRIES).collect(),
+            kinds: kinds.take(limits::ENDORSEMENT_ENTRIES).collect(),
+            breaches: breaches.take(limits::ENDORSEMENT_ENTRIES).collect(),
         }
     }
 
-    /// Adopts the standing that another trusted member has shared. It never overrules a doubt of this node, and evicts
+    /// Adopts the reputation that another trusted member has shared. It never overrules a doubt of this node, and evicts
     /// nothing.
-    pub(crate) fn adopt(&mut self, testimony: &Testimony) {
-        let before = self.testimony();
+    pub(crate) fn adopt(&mut self, endorsement: &Endorsement) {
+        let before = self.endorsement();
         self.changes = Changes::ALL;
-        let Standings { peers, kinds, breaches, .. } = &mut self.saved;
-        for (peer, &(cohort, agreed)) in &testimony.proven {
+        let Reputations { peers, kinds, breaches, .. } = &mut self.saved;
+        for (peer, &(cohort, agreed)) in &endorsement.proven {
             if peers.len() >= limits::SCORES_KEPT && !peers.contains_key(peer) {
                 continue;
             }
-            let it = peers.entry(*peer).or_insert_with(|| Standing::new(cohort));
+            let it = peers.entry(*peer).or_insert_with(|| Reputation::new(cohort));
             if it.is_blameless() && it.is_proven == it.was_ever_proven {
                 it.agreed = it.agreed.max(agreed.min(AGREED_MAX));
                 (it.is_proven, it.was_ever_proven) = (true, true);
             }
         }
-        for kind in &testimony.kinds {
+        for kind in &endorsement.kinds {
             if kinds.len() < limits::KINDS_KEPT || kinds.contains_key(kind) {
                 let it = kinds.entry(*kind).or_default();
                 it.confirmed = it.confirmed.max(limits::KIND_PROVEN);
             }
         }
-        for (cohort, count) in &testimony.breaches {
+        for (cohort, count) in &endorsement.breaches {
             if breaches.len() < limits::SCORES_KEPT || breaches.contains_key(cohort) {
                 let it = breaches.entry(*cohort).or_default();
                 *it = (*it).max(*count);
             }
         }
-        self.version += u64::from(self.testimony() != before);
+        self.version += u64::from(self.endorsement() != before);
     }
 }
 
@@ -586,7 +586,7 @@ mod tests {
     fn a_program_that_describes_the_machine_convicts_nobody_and_counts_only_from_alike_machines() {
         for seed in 0..200 {
             let (mut all, mut random) =
-                (Volunteers::new(Standings::default(), 0, seed), Random::new(seed));
+                (Volunteers::new(Reputations::default(), 0, seed), Random::new(seed));
             // Machine 0 is like the trusted one, or its volunteer pretends so.
             let machines: [u8; 5] = std::array::from_fn(|_| random.below(3) as u8);
             (0..5).for_each(|number| assert_eq!(prove(&mut all, number), limits::AUDITS_PROVEN));
@@ -637,7 +637,7 @@ mod tests {
     }
 
     #[test]
-    fn a_testimony_proves_volunteers_but_overrules_no_doubt() {
+    fn an_endorsement_proves_volunteers_but_overrules_no_doubt() {
         let (mut first, mut second) = (Volunteers::default(), Volunteers::default());
         (0..4).for_each(|number| assert_eq!(prove(&mut first, number), limits::AUDITS_PROVEN));
         answer(&mut first, 3, work(1, true), 1, true);
@@ -645,7 +645,7 @@ mod tests {
         answer(&mut second, 1, work(3, false), 1, true);
         prove(&mut second, 2);
         second.demote(peer(2));
-        second.adopt(&first.testimony());
+        second.adopt(&first.endorsement());
         assert_eq!(
             [0, 1, 2, 3, 4].map(|it| second.is_proven(peer(it))),
             [true, false, false, false, false]
@@ -653,11 +653,11 @@ mod tests {
         assert_eq!(second.probation(TICKET), 2 * limits::AUDITS_PROVEN);
 
         let mut third = Volunteers::default();
-        third.adopt(&second.testimony());
+        third.adopt(&second.endorsement());
         assert!(third.is_proven(peer(0)) && third.missing_for(work(0, true)) == 0);
-        let (_, version) = third.standings();
-        third.adopt(&second.testimony());
-        assert_eq!(third.standings().1, version, "members would exchange testimonies forever");
+        let (_, version) = third.reputations();
+        third.adopt(&second.endorsement());
+        assert_eq!(third.reputations().1, version, "members would exchange endorsements forever");
     }
 
     #[test]

@@ -12,8 +12,8 @@ use crate::name::Digest;
 pub enum Summary {
     /// The result cannot be used, and the command will run without a sandbox.
     Unusable,
-    /// The result depends on chance or on the time.
-    Chance,
+    /// The result depends on randomness or on the time.
+    Random,
     /// A test has ended with this status. Its output usually has times.
     Test(i32),
     /// Any other command.
@@ -44,7 +44,7 @@ impl Summary {
             _ => false,
         };
         match (self, first, second) {
-            (_, Self::Chance, _) => Finding::Audited(AuditResult::Varies),
+            (_, Self::Random, _) => Finding::Audited(AuditResult::Varies),
             (Self::Test(one), Self::Test(two), _) if one == two => {
                 Finding::Audited(AuditResult::Agrees)
             }
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn only_a_repeatable_command_with_the_same_files_blames_a_member() {
-        let others = [Summary::Unusable, Summary::Chance, Summary::Test(0), Summary::Test(1)];
+        let others = [Summary::Unusable, Summary::Random, Summary::Test(0), Summary::Test(1)];
         let all =
             Vec::from_iter((0..6).map(|number| command(number / 3, number % 3)).chain(others));
         for (&reported, &first) in all.iter().flat_map(|one| all.iter().map(move |two| (one, two)))
@@ -91,8 +91,8 @@ mod tests {
         assert_eq!(found(command(1, 1), command(0, 0)), Finding::Doubt, "a file has changed");
         assert_eq!(found(command(1, 0), command(0, 0)), Finding::Audited(AuditResult::Agrees));
         assert_eq!(found(Summary::Test(0), Summary::Test(1)), Finding::Doubt, "it may be flaky");
-        assert_eq!(found(Summary::Chance, command(0, 0)), Finding::Doubt, "an excuse is no proof");
+        assert_eq!(found(Summary::Random, command(0, 0)), Finding::Doubt, "an excuse is no proof");
         assert_eq!(found(Summary::Test(0), Summary::Unusable), Finding::Doubt);
-        assert_eq!(found(Summary::Chance, Summary::Chance), Finding::Audited(AuditResult::Varies));
+        assert_eq!(found(Summary::Random, Summary::Random), Finding::Audited(AuditResult::Varies));
     }
 }

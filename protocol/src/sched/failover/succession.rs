@@ -1,7 +1,7 @@
 //! Succession: decides when keepers that have left are replaced, and by whom.
 //!
 //! Each keeper has a *seat*. A member that is asked to take one first copies the job, and then the member that asked
-//! announces a new [`Lineup`]. The greatest lineup prevails wherever it arrives. A replaced keeper stays on *standby*:
+//! announces a new [`Lineup`](crate::wire::keepers::Lineup). The greatest lineup prevails wherever it arrives. A replaced keeper stays on *standby*:
 //! it has the job until its end, so that it can name the keepers to an owner that returns.
 //!
 //! | situation of this member | it replaces |

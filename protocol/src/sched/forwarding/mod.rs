@@ -1,5 +1,5 @@
 //! Decisions of [forwarded transfers](crate::wire::forwarding): whom an origin refers an asker to
-//! ([`Referrals`]), and whether an asker accepts referrals, and for how long ([`Lines`]).
+//! ([`Referrals`]), and whether an asker accepts referrals, and for how long ([`NetworkLinks`]).
 //!
 //! Goals: an origin sends each range once, plus once for each forwarder that fails; a range reaches any
 //! number of askers in logarithmic time; no member waits for a member that waits for it; a slow or
@@ -10,13 +10,13 @@
 //! Nobody waits for a new asker, so it may wait for anybody. An asker that returns may have a subtree,
 //! so it is referred only to members that wait for no forwarder.
 
-mod lines;
+mod links;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-pub use self::lines::{ForwarderEnd, Lines};
+pub use self::links::{ForwarderEnd, NetworkLinks};
 use crate::limits;
 use crate::name::ValueName;
 use crate::peer::PeerId;
@@ -143,7 +143,7 @@ impl Referrals {
         let returned = own.filter(|(_, it)| it.supply != Supply::Pending).map(|(at, _)| at);
         let can_forward = |at: usize, it: &Receiver| match returned {
             None => it.supply != Supply::Pending || it.is_settled(now),
-            // On a slow line, a later receiver may still wait for the asker although it counts as settled.
+            // On a slow link, a later receiver may still wait for the asker although it counts as settled.
             Some(own) => it.is_direct() || (at < own && it.is_settled(now)),
         };
         let (_, chosen) = receivers

@@ -1,4 +1,4 @@
-//! Tests of referrals and lines.
+//! Tests of referrals and links.
 
 use super::*;
 use crate::name::Digest;
@@ -78,7 +78,7 @@ fn the_depth_of_a_tree_is_the_logarithm_of_its_size() {
     }
 }
 
-/// Askers return at random, with or without a complaint, on a line so slow that no part is complete.
+/// Askers return at random, with or without a complaint, on a link so slow that no part is complete.
 #[test]
 fn no_member_waits_for_itself() {
     for seed in 0..200 {
@@ -181,24 +181,24 @@ fn too_many_receivers_cost_the_leaves_of_trees_and_no_range() {
 }
 
 #[test]
-fn referrals_are_declined_on_a_fast_line_and_among_unreachable_members() {
-    let (mut lines, now, origin) = (Lines::default(), Time::ZERO, peer(0));
+fn referrals_are_declined_on_a_fast_link_and_among_unreachable_members() {
+    let (mut links, now, origin) = (NetworkLinks::default(), Time::ZERO, peer(0));
     let ms = Span::from_ms;
-    lines.record_answer(origin, 100, ms(1), ms(1));
-    assert!(lines.needs_sample(origin));
-    lines.record_answer(origin, 1_000_000, ms(1), ms(10));
-    assert!(!lines.needs_sample(origin));
-    assert_eq!(lines.role_of(now, origin, &NONE), None);
-    assert_eq!(lines.patience(origin, 1_000_000), Span::from_s(5));
+    links.record_answer(origin, 100, ms(1), ms(1));
+    assert!(links.needs_sample(origin));
+    links.record_answer(origin, 1_000_000, ms(1), ms(10));
+    assert!(!links.needs_sample(origin));
+    assert_eq!(links.role_of(now, origin, &NONE), None);
+    assert_eq!(links.patience(origin, 1_000_000), Span::from_s(5));
 
-    lines.record_answer(origin, 1_000_000, ms(1), ms(1000));
-    assert_eq!(lines.patience(origin, 1_000_000), Span::from_s(16));
-    lines.record_forwarder(now, peer(1), ForwarderEnd::Unreachable);
-    lines.record_forwarder(now, peer(1), ForwarderEnd::Unreachable);
+    links.record_answer(origin, 1_000_000, ms(1), ms(1000));
+    assert_eq!(links.patience(origin, 1_000_000), Span::from_s(16));
+    links.record_forwarder(now, peer(1), ForwarderEnd::Unreachable);
+    links.record_forwarder(now, peer(1), ForwarderEnd::Unreachable);
     let role = Role::Origin { avoid: [peer(1)].into(), bytes_per_s: Some(1_000_000) };
-    assert_eq!(lines.role_of(now, origin, &NONE), Some(role));
-    assert_eq!(lines.role_of(now, origin, &[peer(3), peer(4)].into()), None);
-    lines.record_forwarder(now, peer(2), ForwarderEnd::Unreachable);
-    assert_eq!(lines.role_of(now, origin, &NONE), None);
-    assert!(lines.role_of(now + limits::FORWARDING_PAUSE, origin, &NONE).is_some());
+    assert_eq!(links.role_of(now, origin, &NONE), Some(role));
+    assert_eq!(links.role_of(now, origin, &[peer(3), peer(4)].into()), None);
+    links.record_forwarder(now, peer(2), ForwarderEnd::Unreachable);
+    assert_eq!(links.role_of(now, origin, &NONE), None);
+    assert!(links.role_of(now + limits::FORWARDING_PAUSE, origin, &NONE).is_some());
 }

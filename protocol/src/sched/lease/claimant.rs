@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::line::Line;
+use super::link::NetworkLink;
 use super::tuning::{HOME_PERCENT, LOAD_PERCENT, RELAY_PERCENT};
 use crate::limits;
 use crate::name::ValueName;
@@ -27,20 +27,20 @@ pub(super) enum Health {
     /// As much as it claims.
     #[default]
     Good,
-    /// One task at a time, because it has not succeeded since its rest.
+    /// One task at a time, because it has not succeeded since its quarantine.
     Recovering,
     /// Only the failed tasks of others, one at a time, until another machine has repeated one of its own.
     Suspect,
     /// None until this time.
-    Resting(Time),
+    Quarantined(Time),
 }
 
-/// See [`Standing::unproven`].
+/// See [`Assessment::unproven`].
 pub(super) const UNTRIED: u32 = u32::MAX;
 
 /// The requester's opinion of a machine. It outlasts claims, so a claimant only has a copy.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
-pub(super) struct Standing {
+pub(super) struct Assessment {
     pub(super) health: Health,
     pub(super) speed: Speed,
     pub(super) is_preferred: bool,
@@ -61,7 +61,7 @@ pub(in crate::sched) struct Claimant {
     /// Its ticket, if it is a volunteer.
     pub(super) cohort: Option<Cohort>,
     pub(in crate::sched) capabilities: Capabilities,
-    pub(super) standing: Standing,
+    pub(super) assessment: Assessment,
     pub(super) window: Window,
     /// See [`Progress::reserve`](crate::wire::claim::Progress::reserve).
     pub(super) reserve: u32,
@@ -82,7 +82,7 @@ pub(in crate::sched) struct Claimant {
     /// True if the claimant was notified that there is no work.
     pub(super) is_notified: bool,
     pub(super) holds: Holds,
-    pub(super) line: Line,
+    pub(super) link: NetworkLink,
 }
 
 impl Claimant {
@@ -99,7 +99,7 @@ impl Claimant {
             name: String::new(),
             cohort: None,
             capabilities,
-            standing: Standing::default(),
+            assessment: Assessment::default(),
             window,
             reserve: 0,
             relieves_from: now,
@@ -113,7 +113,7 @@ impl Claimant {
             last_sent: now,
             is_notified: false,
             holds: Holds::default(),
-            line: Line::default(),
+            link: NetworkLink::default(),
         }
     }
 
@@ -142,13 +142,13 @@ impl Claimant {
     /// Returns the number of cores that further leases may have, until all have `total`.
     fn room_below(&self, total: u32) -> u32 {
         let is_tested = self.last_lease.is_some_and(|lease| self.leases.contains(&lease));
-        let most = match self.standing.health {
+        let most = match self.assessment.health {
             _ if self.leases.len() >= limits::CLAIM_LEASES => 0,
             Health::Good => u32::MAX,
             Health::Recovering | Health::Suspect => (!is_tested).into(),
-            Health::Resting(_) => 0,
+            Health::Quarantined(_) => 0,
         };
-        total.min(self.standing.allowance.unwrap_or(total)).saturating_sub(self.cores).min(most)
+        total.min(self.assessment.allowance.unwrap_or(total)).saturating_sub(self.cores).min(most)
     }
 
     /// Returns the number of cores for leases that start at once.
@@ -171,12 +171,12 @@ impl Claimant {
     pub(super) fn handicap(&self) -> i32 {
         let busy = if self.cores < self.window.slots { u64::from(self.cores) } else { 0 };
         let load = LOAD_PERCENT as u64 * busy / u64::from(self.window.slots.max(1));
-        load as i32 + if self.line.is_relayed { RELAY_PERCENT } else { 0 }
+        load as i32 + if self.link.is_relayed { RELAY_PERCENT } else { 0 }
     }
 
     /// Returns the speed with which its next run is planned. Without `knows_speeds`, all machines are alike.
     pub(super) fn pace(&self, knows_speeds: bool) -> Speed {
-        let speed = if knows_speeds { self.standing.speed } else { Speed::default() };
+        let speed = if knows_speeds { self.assessment.speed } else { Speed::default() };
         speed.raised(if self.is_own() { HOME_PERCENT } else { 0 }).raised(-self.handicap())
     }
 

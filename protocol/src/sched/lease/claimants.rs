@@ -62,8 +62,8 @@ struct Entries {
 
 impl Entries {
     fn of(claimant: &Claimant, knows_speeds: bool) -> Self {
-        let standing = claimant.standing;
-        let opening = match standing.unproven {
+        let assessment = claimant.assessment;
+        let opening = match assessment.unproven {
             Some(missing) => (claimant.idle() > 0).then_some(Opening::Probation(missing)),
             None if claimant.idle() > 0 => Some(Opening::Slot),
             None if claimant.room() > 0 => Some(Opening::Queue),
@@ -71,21 +71,22 @@ impl Entries {
         };
         let rank = |opening| Rank {
             opening,
-            is_preferred: Reverse(standing.is_preferred),
+            is_preferred: Reverse(assessment.is_preferred),
             is_volunteer: claimant.cohort.is_some(),
             pace: Reverse(claimant.pace(knows_speeds).order()),
             id: claimant.id,
         };
-        let is_reliable =
-            standing.health == Health::Good && standing.unproven.is_none() && !claimant.is_own();
+        let is_reliable = assessment.health == Health::Good
+            && assessment.unproven.is_none()
+            && !claimant.is_own();
         let slots = if is_reliable { claimant.slots() as usize } else { 0 };
         Self {
             rank: opening.map(rank),
-            speed: (slots > 0).then(|| Reverse(standing.speed.order())),
+            speed: (slots > 0).then(|| Reverse(assessment.speed.order())),
             cohort: claimant.cohort,
             checkers: slots,
-            unproven: standing.unproven.map_or(0, |_| claimant.leases.len()),
-            is_on_probation: standing
+            unproven: assessment.unproven.map_or(0, |_| claimant.leases.len()),
+            is_on_probation: assessment
                 .unproven
                 .is_some_and(|it| it != UNTRIED || !claimant.leases.is_empty()),
         }
@@ -170,7 +171,7 @@ impl Claimants {
     pub(super) fn set_relayed(&mut self, peer: PeerId, is_relayed: bool) {
         self.forget_route(peer);
         self.relayed.extend(is_relayed.then_some(peer));
-        self.of_mut(Some(peer)).into_iter().for_each(|it| it.line.is_relayed = is_relayed);
+        self.of_mut(Some(peer)).into_iter().for_each(|it| it.link.is_relayed = is_relayed);
     }
 
     pub(super) fn forget_route(&mut self, peer: PeerId) {
@@ -181,7 +182,7 @@ impl Claimants {
     pub(super) fn insert(&mut self, mut claimant: Claimant) {
         let id = claimant.id;
         self.by_peer.insert(claimant.peer, id);
-        claimant.line.is_relayed = claimant.peer.is_some_and(|it| self.relayed.contains(&it));
+        claimant.link.is_relayed = claimant.peer.is_some_and(|it| self.relayed.contains(&it));
         self.due.extend(claimant.deadline().filter(|_| !self.is_quiet).map(|at| (at, id)));
         self.all.insert(id, (claimant, Entries::default()));
         self.get_mut(id);

@@ -3,7 +3,7 @@
 //! A session that has an engine repeats such a run itself, where it sees the complete output. The lease machine
 //! therefore confirms a failure only if nobody else would, or if the worker is *suspect*: its previous run has failed
 //! as well. A suspect worker gets no other work until the answer is known, because one that fails at once would
-//! otherwise take all thunks. If the other machine succeeds, the worker [rests](crate::sched::reputation).
+//! otherwise take all thunks. If the other machine succeeds, the worker is in [quarantine](crate::sched::reliability).
 //!
 //! A series of commands lends no slot of this machine. If there is no other worker, a core that checks results confirms
 //! their short failures, until one of these proves real.

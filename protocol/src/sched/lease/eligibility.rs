@@ -6,7 +6,7 @@ use super::claimant::{Claimant, Health};
 use super::schedule::Schedule;
 use super::task::Task;
 use crate::limits;
-use crate::sched::custody::OutputPolicy;
+use crate::sched::kept_outputs::OutputPolicy;
 
 /// Reason why a ready thunk has no lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,7 +56,7 @@ pub(super) fn eligible(s: &Schedule, task: &Task, to: &Claimant) -> Result<(), W
             first.is_open
                 && (first.peer == to.peer || is_of_worker && is_repeated_here(s, task, to))
         }
-        None => to.standing.health == Health::Suspect,
+        None => to.assessment.health == Health::Suspect,
     };
     if is_barred || s.record.has_failed(task.name, to.peer) && others(s, task, to).next().is_some()
     {
@@ -84,7 +84,7 @@ fn is_repeated_here(s: &Schedule, task: &Task, to: &Claimant) -> bool {
 fn admitted(s: &Schedule, task: &Task, to: &Claimant) -> Result<(), WaitReason> {
     match () {
         () if s.table.slots_for(task, to) == 0 && to.reserve == 0 => Err(WaitReason::NoSlots),
-        () if matches!(to.standing.health, Health::Resting(_)) => {
+        () if matches!(to.assessment.health, Health::Quarantined(_)) => {
             suited(s, task, to).and(Err(WaitReason::Backoff))
         }
         () => suited(s, task, to),
@@ -134,7 +134,7 @@ fn is_wished_elsewhere(s: &Schedule, task: &Task, to: &Claimant) -> bool {
         }
     }
     if !to.is_own() {
-        return s.custody.awaits_copies(task);
+        return s.kept_outputs.awaits_copies(task);
     }
     // A run here would fetch outputs that should stay on workers.
     task.wish.outputs == OutputPolicy::Keep

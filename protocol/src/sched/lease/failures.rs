@@ -28,7 +28,7 @@ pub(super) fn fail(s: &mut Schedule, id: LeaseId, peer: Option<PeerId>, failure:
     // The worker may have failed because an input is gone, or because it cannot reach its holder.
     let lacks_inputs = class == FailureClass::Machine
         && peer.is_some()
-        && s.custody.copy_inputs(s.now, task, &mut s.effects);
+        && s.kept_outputs.copy_inputs(s.now, task, &mut s.effects);
     let claimant = s.table.claimants.get(lease.claimant);
     let is_weak = claimant.is_some_and(|it| it.capabilities.isolation < Isolation::Sandbox);
     // If there is no other machine, the force machine decides at once whether to retry here.
@@ -51,7 +51,7 @@ pub(super) fn fail(s: &mut Schedule, id: LeaseId, peer: Option<PeerId>, failure:
         s.record.avoid_peer(task.name, peer);
         task.failures += 1;
         if has_others && class != FailureClass::Limit {
-            s.record.reputations.record_failure(s.now, peer);
+            s.record.reliability.record_failure(s.now, peer);
         }
         has_copy || has_others && task.failures < limits::LEASE_MACHINE_FAILURES
     };
@@ -67,7 +67,7 @@ fn on_volunteer_failed(s: &mut Schedule, run: RunId, peer: Option<PeerId>, failu
         s.repeat(run);
     }
     if !is_program {
-        s.record.reputations.record_failure(s.now, peer);
+        s.record.reliability.record_failure(s.now, peer);
         s.requeue(run, peer, &failure.reason);
     }
 }
@@ -101,7 +101,7 @@ pub(super) fn drop_claimant(s: &mut Schedule, id: ClaimantId, loss: Loss, reason
     }
     // A backoff would refuse the claim with which it returns.
     if has_lost && !is_awaited {
-        s.record.reputations.record_failure(s.now, peer);
+        s.record.reliability.record_failure(s.now, peer);
     }
     s.absences.forget_orphans(id);
     s.table.claimants.remove(id);
@@ -119,7 +119,7 @@ fn await_return(s: &mut Schedule, lease: &ActiveLease, loss: Loss) -> Option<()>
     };
     // A silent worker may have been asleep.
     let is_short = |work: Work| {
-        work.bound_at(worker.standing.speed).max(ran - silence) < limits::RESUME_RUN_TIME
+        work.bound_at(worker.assessment.speed).max(ran - silence) < limits::RESUME_RUN_TIME
     };
     if ran < limits::RESUME_RUN_TIME || s.record.history().work(task.step).is_some_and(is_short) {
         return None;
@@ -143,7 +143,7 @@ pub(super) fn evict(s: &mut Schedule, id: ClaimantId, loss: Loss, reason: &str) 
 /// Evicts a claimant that has broken a rule of the protocol.
 pub(super) fn evict_for(s: &mut Schedule, id: ClaimantId, what: &'static str) {
     if let Some(peer) = s.table.claimants.get(id).and_then(|claimant| claimant.peer) {
-        s.record.reputations.record_failure(s.now, Some(peer));
+        s.record.reliability.record_failure(s.now, Some(peer));
         s.report(LeaseEvent::Misbehaved(peer, what));
     }
     evict(s, id, Loss::Evicted, what);
@@ -151,7 +151,7 @@ pub(super) fn evict_for(s: &mut Schedule, id: ClaimantId, what: &'static str) {
 
 /// Bars a peer that returned false results, and requeues its leases.
 pub(super) fn on_false_result(s: &mut Schedule, peer: PeerId) {
-    s.record.reputations.ban(s.now, peer);
+    s.record.reliability.ban(s.now, peer);
     s.report(LeaseEvent::Misbehaved(peer, "its thunks have other outputs on this machine"));
     let reason = "it returned false results";
     let is_theirs = |it: &&ActiveLease| it.pending.as_ref().is_some_and(|(by, _)| *by == peer);

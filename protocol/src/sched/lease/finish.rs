@@ -9,7 +9,7 @@
 use std::iter::repeat_n;
 
 use super::claimant::Claimant;
-use super::line::Line;
+use super::link::NetworkLink;
 use super::outputs::total_bytes;
 use super::schedule::Schedule;
 use super::task::{ActiveLease, Task};
@@ -39,7 +39,7 @@ pub(super) struct Estimator<'a> {
 
 impl<'a> Estimator<'a> {
     pub(super) fn speed(&self, of: &Claimant) -> Speed {
-        if self.knows_speeds { of.standing.speed } else { Speed::default() }
+        if self.knows_speeds { of.assessment.speed } else { Speed::default() }
     }
 
     pub(super) fn work(&self, task: &Task) -> Work {
@@ -56,8 +56,8 @@ impl<'a> Estimator<'a> {
     }
 
     /// Returns the link to a worker. Near ones are alike, so that noise makes none the favourite.
-    fn line(&self, worker: Option<&'a Claimant>) -> &'a Line {
-        worker.map(|it| &it.line).filter(|line| line.is_slow()).unwrap_or(self.s.record.near())
+    fn link(&self, worker: Option<&'a Claimant>) -> &'a NetworkLink {
+        worker.map(|it| &it.link).filter(|link| link.is_slow()).unwrap_or(self.s.record.near())
     }
 
     /// Returns the time for which a task and its outputs are on their way; `None` is a worker that has not claimed.
@@ -66,15 +66,15 @@ impl<'a> Estimator<'a> {
         let inputs = &task.inputs;
         let source = inputs.holders.first().and_then(|it| self.s.table.claimants.of(Some(it.0)));
         if to.is_some_and(Claimant::is_own) {
-            return self.line(source).cost(0, inputs.absent_bytes);
+            return self.link(source).cost(0, inputs.absent_bytes);
         }
         let held = inputs.holders.iter().find(|(peer, _)| Some(*peer) == to.and_then(|it| it.peer));
         let missing = inputs.product_bytes.saturating_sub(held.map_or(0, |(_, bytes)| *bytes));
         // Workers are taken to be near each other.
-        let known = to.filter(|it| it.line.is_known() || it.line.is_relayed).or(source);
-        let line = known.map_or(self.s.record.unknown_line(), |it| self.line(Some(it)));
-        let direct = line.cost(inputs.upload_bytes, self.s.custody.returned_bytes(task));
-        task.transfers_min.max(LEASE_OVERHEAD + direct + self.line(None).cost(missing, 0))
+        let known = to.filter(|it| it.link.is_known() || it.link.is_relayed).or(source);
+        let link = known.map_or(self.s.record.unknown_link(), |it| self.link(Some(it)));
+        let direct = link.cost(inputs.upload_bytes, self.s.kept_outputs.returned_bytes(task));
+        task.transfers_min.max(LEASE_OVERHEAD + direct + self.link(None).cost(missing, 0))
     }
 
     /// Returns the time from the start of a lease until its result is here.
@@ -103,7 +103,7 @@ impl<'a> Estimator<'a> {
         let now = self.s.now;
         if let Some((_, signed)) = &lease.pending {
             let bytes = total_bytes(&Vec::from_iter(signed.reduction.values()));
-            let usual = self.line(Some(holder)).cost(0, bytes);
+            let usual = self.link(Some(holder)).cost(0, bytes);
             let waited = now - lease.ended.unwrap_or(now);
             // Small outputs wait for a check rather than for the link.
             let is_large = bytes > limits::TRANSFER_PIECE_BYTES.into();

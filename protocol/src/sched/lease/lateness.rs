@@ -67,7 +67,7 @@ impl<'a> Lateness<'a> {
 
     /// Compares a run with those of its step on its machine, or else with those of its kind.
     fn progress(&self, (lease, task, holder): (&ActiveLease, &Task, &Claimant)) -> RunProgress {
-        let (record, speed) = (&self.s.record, holder.standing.speed);
+        let (record, speed) = (&self.s.record, holder.assessment.speed);
         let exact = || record.history().remembered(task.step).filter(|work| work.is_exact);
         let run_times = match self.policy.follows_progress().then(exact).flatten() {
             Some(work) => {

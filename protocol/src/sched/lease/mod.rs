@@ -21,7 +21,7 @@
 //! The result of a lease is *pending* while the outputs in its receipt are fetched, and audited if
 //! necessary. The worker has done its part, and may leave or stop responding. The lease still
 //! counts in the worker's window, so that no worker gets more than can be fetched. A run may also
-//! end while its worker keeps the outputs: see [`OutputPolicy`](super::custody::OutputPolicy).
+//! end while its worker keeps the outputs: see [`OutputPolicy`](super::kept_outputs::OutputPolicy).
 //!
 //! A claimant: `Opened` -> leases within its window -> `Closed`, silent for
 //! [`CLAIM_TIMEOUT`](crate::limits::CLAIM_TIMEOUT), replaced by a newer stream of its peer, or breaking the protocol.
@@ -47,7 +47,7 @@ mod finish;
 mod inputs;
 mod latecomers;
 mod lateness;
-mod line;
+mod link;
 mod outputs;
 mod own_slots;
 mod places;
@@ -110,7 +110,7 @@ use crate::wire::claim::{
     Capabilities, FromRequester, FromWorker, KeptOutputs, LeaseId, Open, SignedReduction, Timeline,
     Window,
 };
-use crate::wire::standing::Testimony;
+use crate::wire::reputation::Endorsement;
 
 /// Number of tasks, claimants and outputs up to which each input checks the invariants.
 const CHECKED_ALWAYS: usize = 128;
@@ -202,7 +202,7 @@ pub enum Input {
     OpenedBy(StreamId, Box<Grant>, Open),
     /// Like [`Input::OwnEnded`] after a success, with the streams that results of volunteers are compared with.
     OwnReduced(LeaseId, Box<Reduction>),
-    /// Sets the standing of the volunteers, before the first one claims.
+    /// Sets the reputation of the volunteers, before the first one claims.
     Volunteers(Box<Volunteers>),
     /// Sets the number of cores of this machine that may check results, even if the builds want none.
     CheckSlots(u32),
@@ -215,8 +215,8 @@ pub enum Input {
     /// Sets the number of this machine's cores that the runs of a session may keep busy, within [`Input::OwnSlots`].
     /// A session begins and ends with none.
     SessionSlots(SessionId, u32),
-    /// Another trusted member has shared the standing of its volunteers.
-    Testimony(Box<Testimony>),
+    /// Another trusted member has shared the reputation of its volunteers.
+    Endorsement(Box<Endorsement>),
     /// Sets the run times of earlier builds, before the first run.
     History(Box<History>),
     /// Sets the number of other members that could run thunks that fail on this machine.
@@ -388,7 +388,7 @@ impl Leases {
         schedule.table.claimants = Claimants::new(policy.placement.looks_ahead());
         schedule.record.record_claim(&own);
         schedule.table.claimants.insert(own);
-        schedule.update_standing(None);
+        schedule.update_assessment(None);
         Self {
             schedule,
             placement: policy.placement,
@@ -411,7 +411,7 @@ impl Leases {
         if let Some(own) = s.table.claimants.of_mut(None) {
             own.capabilities = own.capabilities.with_speed(permille);
             s.record.record_claim(own);
-            s.record.reputations.mark_changed(None);
+            s.record.reliability.mark_changed(None);
         }
     }
 
@@ -451,19 +451,19 @@ impl Leases {
             Input::Stop(run) => drop(s.remove(run, false)),
             Input::Prefer(peers) => {
                 s.latecomers.prefer(peers);
-                s.update_all_standings();
+                s.update_all_assessments();
             }
             Input::History(history) => {
                 s.latecomers.fastest = history.fastest();
                 s.record.set_history(*history);
                 s.table.claimants.values().for_each(|it| s.record.record_claim(it));
-                s.update_all_standings();
+                s.update_all_assessments();
             }
             Input::Members(members) => s.members = members,
             Input::Relayed(peer, is_relayed) => s.table.claimants.set_relayed(peer, is_relayed),
             Input::Left(peer) => {
                 s.table.claimants.forget_route(peer);
-                s.custody.on_left(peer, &mut s.effects);
+                s.kept_outputs.on_left(peer, &mut s.effects);
             }
 
             Input::OwnSlots(slots) => s.table.own.set_limit(slots),
@@ -477,12 +477,12 @@ impl Leases {
 
             Input::OutputsFetched(lease, fetched) => ballots::on_outputs_fetched(s, lease, fetched),
             Input::Replaced(lease, end) => results::on_replaced(s, lease, end),
-            Input::Bring(names) => s.custody.copy(s.now, names, None, &mut s.effects),
+            Input::Bring(names) => s.kept_outputs.copy(s.now, names, None, &mut s.effects),
             Input::Copied(copy, missing) => {
-                let bytes = s.custody.on_copied(&copy, &missing, &mut s.effects);
+                let bytes = s.kept_outputs.on_copied(&copy, &missing, &mut s.effects);
                 let holder =
                     copy.holders.first().and_then(|it| s.table.claimants.of_mut(Some(*it)));
-                s.record.measure_line(holder, |it| it.record_download(bytes, s.now - copy.since));
+                s.record.measure_link(holder, |it| it.record_download(bytes, s.now - copy.since));
             }
 
             Input::FalseResult(peer) => failures::on_false_result(s, peer),
@@ -492,9 +492,9 @@ impl Leases {
             }
             Input::Volunteers(volunteers) => {
                 s.verifier.set_volunteers(*volunteers);
-                s.update_all_standings();
+                s.update_all_assessments();
             }
-            Input::Testimony(testimony) => s.verifier.adopt(&testimony),
+            Input::Endorsement(endorsement) => s.verifier.adopt(&endorsement),
             Input::Decided(peer, work, result) => {
                 let varying = s.verifier.decide(s.now, (peer, work), result, &mut s.effects);
                 varying.into_iter().for_each(|run| s.table.make_private(run));
@@ -518,7 +518,7 @@ impl Leases {
     }
 
     fn next_round(&self) -> Option<Time> {
-        self.retry.into_iter().chain(self.schedule.next_rested()).min()
+        self.retry.into_iter().chain(self.schedule.next_release()).min()
     }
 
     /// Performs all actions that are due.
@@ -558,7 +558,7 @@ impl Leases {
         }
         // The search for deferred results also changes the allowances of volunteers.
         s.refresh();
-        s.check_standings();
+        s.check_assessments();
         let round = Round::run(s, &mut *self.placement, self.is_directed);
         s.refresh();
         let is_open = !round.has_declined && s.latecomers.preferred_until(s.now).is_none();

@@ -20,8 +20,8 @@ use super::tuning::RIVALS;
 use crate::limits;
 use crate::name::{ThunkName, ValueName};
 use crate::peer::PeerId;
-use crate::sched::custody::OutputPolicy;
 use crate::sched::estimate::Kind;
+use crate::sched::kept_outputs::OutputPolicy;
 use crate::thunk::{InputMode, OutputObject, Reduction, Source, Thunk};
 use crate::time::Time;
 use crate::wire::claim::{KeptOutputs, LeaseId, SignedReduction, Terms};
@@ -41,7 +41,7 @@ pub struct OutputCopy {
 
 /// Tracks which machines have the outputs of recent runs, and decides which outputs stay on workers.
 #[derive(Default)]
-pub(super) struct OutputCustody {
+pub(super) struct OutputHolders {
     places: Places,
     /// Connected members that keep outputs.
     keepers: Arc<BTreeSet<PeerId>>,
@@ -49,7 +49,7 @@ pub(super) struct OutputCustody {
     output_bytes: BTreeMap<Kind, u64>,
 }
 
-impl OutputCustody {
+impl OutputHolders {
     /// Returns those of these values that only workers have, by their holders.
     pub(super) fn absent_among(
         &self,
@@ -132,18 +132,18 @@ impl OutputCustody {
     /// Returns the terms for a lease of a task, unless they are those of a plain lease.
     pub(super) fn terms(&self, lease: LeaseId, task: &Task, claimant: &Claimant) -> Option<Terms> {
         let peer = self.keeper(claimant)?;
-        let line = claimant.line;
+        let link = claimant.link;
         let keep_above = match task.wish.outputs {
             OutputPolicy::Keep => Some(0),
-            OutputPolicy::Copy if line.is_slow() => Some(limits::KEPT_BYTES_MIN),
-            OutputPolicy::Copy if !line.is_known() => Some(limits::TRANSFER_PIECE_BYTES.into()),
+            OutputPolicy::Copy if link.is_slow() => Some(limits::KEPT_BYTES_MIN),
+            OutputPolicy::Copy if !link.is_known() => Some(limits::TRANSFER_PIECE_BYTES.into()),
             OutputPolicy::Copy | OutputPolicy::Fetch => None,
         };
         let mut places: BTreeMap<PeerId, BTreeSet<ValueName>> = BTreeMap::new();
         for name in task.inputs.products.iter().take(limits::TERMS_PLACES) {
             let Some(place) = self.places.get(name) else { continue };
-            // On a fast line, the lease itself is the shortest way.
-            let is_detour = place.presence == Presence::Here && line.is_known() && !line.is_slow();
+            // On a fast link, the lease itself is the shortest way.
+            let is_detour = place.presence == Presence::Here && link.is_known() && !link.is_slow();
             let holder = place.holders.iter().find(|it| **it == peer).or(place.holders.first());
             if let Some(holder) = holder.filter(|holder| **holder == peer || !is_detour) {
                 places.entry(*holder).or_default().insert(*name);
@@ -172,7 +172,7 @@ impl OutputCustody {
             OutputPolicy::Keep => true,
             // A run that has ended occupies no window, and this machine cannot overtake it.
             OutputPolicy::Copy => {
-                let is_quick = claimant.line.cost(0, total_bytes(kept.keys())) <= limits::COPY_TIME;
+                let is_quick = claimant.link.cost(0, total_bytes(kept.keys())) <= limits::COPY_TIME;
                 self.places.copying_bytes() <= limits::COPY_BACKLOG_BYTES
                     && (is_quick || !can_run_here)
             }

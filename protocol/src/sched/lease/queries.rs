@@ -12,7 +12,7 @@ use crate::sched::audit::Volunteers;
 use crate::sched::burst::Backlog;
 use crate::sched::force::RunId;
 use crate::sched::history::History;
-use crate::sched::reputation::Reputations;
+use crate::sched::reliability::ReliabilityTable;
 use crate::thunk::Thunk;
 use crate::time::{Span, Time};
 use crate::wire::claim::{KeptOutputs, LeaseId};
@@ -83,9 +83,9 @@ impl Leases {
         self.schedule.counts
     }
 
-    /// Returns the reputation of all peers.
-    pub fn scores(&self) -> &Reputations {
-        &self.schedule.record.reputations
+    /// Returns the reliability of all peers.
+    pub fn scores(&self) -> &ReliabilityTable {
+        &self.schedule.record.reliability
     }
 
     /// Returns the run times of this and earlier builds.
@@ -93,7 +93,7 @@ impl Leases {
         self.schedule.record.history()
     }
 
-    /// Returns the standing of the volunteers.
+    /// Returns the reputation of the volunteers.
     pub fn volunteers(&self) -> &Volunteers {
         self.schedule.verifier.volunteers()
     }
@@ -165,17 +165,17 @@ impl Leases {
         &self,
         names: impl IntoIterator<Item = ValueName>,
     ) -> BTreeMap<Vec<PeerId>, BTreeSet<ValueName>> {
-        self.schedule.custody.absent_among(names)
+        self.schedule.kept_outputs.absent_among(names)
     }
 
     /// Returns the connected members that keep outputs when they are asked to.
     pub fn keepers(&self) -> Arc<BTreeSet<PeerId>> {
-        self.schedule.custody.keepers()
+        self.schedule.kept_outputs.keepers()
     }
 
     /// Returns true if a thunk reads an output that a run has just made, so that no other member is
     /// likely to know its result.
     pub fn reads_new_output(&self, now: Time, thunk: &Thunk) -> bool {
-        self.schedule.custody.reads_new_output(now, thunk)
+        self.schedule.kept_outputs.reads_new_output(now, thunk)
     }
 }

@@ -11,7 +11,7 @@ use super::{results, resumption, starvation};
 use crate::limits;
 use crate::peer::{PeerId, StreamId};
 use crate::sched::force::Failure;
-use crate::sched::reputation::Trust;
+use crate::sched::reliability::Trust;
 use crate::time::Span;
 use crate::wire::admission::Grant;
 use crate::wire::claim::{
@@ -44,7 +44,7 @@ pub(super) fn on_opened(
     let is_trusted = claimant.is_trusted();
     // Nobody fetches from a volunteer, which would show it the names of other objects.
     if is_trusted {
-        s.custody.add_keeper(peer);
+        s.kept_outputs.add_keeper(peer);
     }
     s.effects.push(Effect::Send(stream, FromRequester::Report { resumes: is_trusted }));
     open.holds.into_iter().for_each(|name| claimant.holds.insert(name, true));
@@ -52,12 +52,12 @@ pub(super) fn on_opened(
     claimant.wave_end =
         s.latecomers.on_claim(s.now, is_trusted.then_some(peer), s.record.history());
     s.table.claimants.insert(claimant);
-    s.update_standing(Some(peer));
+    s.update_assessment(Some(peer));
 }
 
 /// Returns the time after which a worker may claim again, if it is refused.
 fn refusal(s: &mut Schedule, peer: PeerId) -> Option<Span> {
-    if let Trust::Nothing(until) = s.record.reputations.trust(s.now, Some(peer)) {
+    if let Trust::Nothing(until) = s.record.reliability.trust(s.now, Some(peer)) {
         return Some(until - s.now);
     }
     // Thousands may be refused, and few places become free, so they return one after the other.
@@ -120,7 +120,7 @@ fn on_hand_back(s: &mut Schedule, from: ClaimantId, leases: &BTreeSet<LeaseId>) 
     let (had_asked, peer) = (std::mem::take(&mut claimant.reserve) > 0 || had_asked, claimant.peer);
     let taken = Vec::from_iter(leases.iter().filter_map(|id| s.table.remove_lease_of(from, *id)));
     if had_asked && !taken.is_empty() {
-        s.record.reputations.record_hand_back(s.now, peer);
+        s.record.reliability.record_hand_back(s.now, peer);
     }
     taken.into_iter().for_each(|lease| s.requeue(lease.run, peer, "it handed the lease back"));
 }

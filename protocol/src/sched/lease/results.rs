@@ -45,13 +45,13 @@ pub(super) fn check_result(
     })));
     let can_run_here = s.table.own_slots(task) > 0;
     let kept =
-        s.custody.accept_kept(task, claimant, (&signed.reduction, &lease.kept), can_run_here);
+        s.kept_outputs.accept_kept(task, claimant, (&signed.reduction, &lease.kept), can_run_here);
     let is_timed = timeline.ended > Span::ZERO && !lease.is_disturbed;
     let ended = if is_timed { (lease.at + timeline.ended).min(s.now) } else { s.now };
     let upload_bytes = task.inputs.upload_bytes;
-    s.record.measure_line(s.table.claimants.of_mut(Some(peer)).filter(|_| is_timed), |line| {
-        line.record_round_trip(s.now - ended);
-        line.record_upload(upload_bytes, timeline.fetched);
+    s.record.measure_link(s.table.claimants.of_mut(Some(peer)).filter(|_| is_timed), |link| {
+        link.record_round_trip(s.now - ended);
+        link.record_upload(upload_bytes, timeline.fetched);
     });
     let Some(lease) = s.table.lease_mut(id) else { return };
     lease.wall_time = signed.reduction.usage.wall_time;
@@ -95,11 +95,11 @@ pub(super) fn on_reduced(
     }
     let Some(task) = s.table.task(lease.run) else { return };
     let (holder, outputs) = (lease.cohort.is_none().then_some(peer), (&signed, &lease.kept));
-    let fetched = s.custody.record_outputs(s.now, task, holder, outputs, &mut s.effects);
+    let fetched = s.kept_outputs.record_outputs(s.now, task, holder, outputs, &mut s.effects);
     if let Some(claimant) = s.table.claimants.get_mut(lease.claimant) {
         signed.reduction.values().for_each(|name| claimant.holds.insert(name, true));
         let took = s.now - lease.ended.unwrap_or(s.now);
-        s.record.measure_line(Some(claimant), |line| line.record_download(fetched, took));
+        s.record.measure_link(Some(claimant), |link| link.record_download(fetched, took));
     }
     count_overtaken(s, lease);
     let outputs = Arc::new(signed.reduction.outputs.clone());
@@ -128,7 +128,7 @@ pub(super) fn on_own_ended(s: &mut Schedule, id: LeaseId, end: Result<Outputs, F
     };
     measure(s, &lease, None);
     let Some(task) = s.table.task(lease.run) else { return };
-    s.custody.record_own_outputs(s.now, task.program, outputs.values());
+    s.kept_outputs.record_own_outputs(s.now, task.program, outputs.values());
     count_overtaken(s, &lease);
     s.finish(lease.run, Ok(outputs));
 }
@@ -137,7 +137,7 @@ pub(super) fn on_own_ended(s: &mut Schedule, id: LeaseId, end: Result<Outputs, F
 fn measure(s: &mut Schedule, lease: &ActiveLease, machine: Option<PeerId>) {
     let (now, Some(task)) = (s.now, s.table.task(lease.run)) else { return };
     let started = lease.started.unwrap_or(lease.at);
-    s.record.reputations.record_success(now, machine, now - started, Span::ZERO);
+    s.record.reliability.record_success(now, machine, now - started, Span::ZERO);
     // Neither the transfer of its outputs nor the extraction of a new toolchain shows the speed of the machine.
     let held = lease.ended.unwrap_or(now) - started;
     let took = if lease.wall_time > Span::ZERO { lease.wall_time.min(held) } else { held };
@@ -152,7 +152,7 @@ fn measure(s: &mut Schedule, lease: &ActiveLease, machine: Option<PeerId>) {
         if let Some((holder, started)) = s.table.claimants.get(other.claimant).zip(other.started) {
             // A run that loses to a trial may have been stuck, and then says little about its machine.
             let usual =
-                s.record.history().work(task.step).map(|it| it.time_at(holder.standing.speed));
+                s.record.history().work(task.step).map(|it| it.time_at(holder.assessment.speed));
             let most =
                 usual.filter(|_| lease.trial.is_some()).map_or(Span::MAX, |it| it + it / DOUBT);
             s.record.measure_unfinished(now, task.step, holder.peer, most.min(now - started));
@@ -166,6 +166,6 @@ fn count_overtaken(s: &mut Schedule, lease: &ActiveLease) {
         |it: &&ActiveLease| !it.is_disturbed && it.at + limits::LATE_RUN_TIME_MIN <= lease.at;
     let late = s.table.copies(lease.run).filter(is_late);
     for peer in late.filter_map(|it| s.table.claimants.get(it.claimant)?.peer) {
-        s.record.reputations.record_overtaken(s.now, Some(peer));
+        s.record.reliability.record_overtaken(s.now, Some(peer));
     }
 }

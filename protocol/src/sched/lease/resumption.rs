@@ -23,7 +23,7 @@ use super::timers::Timer;
 use crate::limits;
 use crate::peer::PeerId;
 use crate::sched::force::RunId;
-use crate::sched::reputation::Trust;
+use crate::sched::reliability::Trust;
 use crate::time::{Span, Time};
 use crate::wire::claim::ThunkHint;
 
@@ -100,8 +100,8 @@ pub(super) fn on_due(s: &mut Schedule, run: RunId) {
     }
     let peer = Some(absence.peer);
     s.absences.remove(run);
-    if s.record.reputations.trust(now, peer) == Trust::Full {
-        s.record.reputations.record_failure(now, peer);
+    if s.record.reliability.trust(now, peer) == Trust::Full {
+        s.record.reliability.record_failure(now, peer);
     }
     lose_lease(s, run, peer, "it stopped responding");
 }

@@ -149,7 +149,7 @@ impl Reviewer {
                 (_, pending) => (e.time_left(lease, task, holder), pending.is_some()),
             };
             // The result of a new volunteer runs again anyway.
-            let left = left + holder.standing.unproven.map_or(Span::ZERO, |_| run_time);
+            let left = left + holder.assessment.unproven.map_or(Span::ZERO, |_| run_time);
             // The newest copy must have run for much longer than those before it had when it began.
             let first = s.table.copies(task.run).next().map_or(lease.at, |it| it.at);
             let may_copy = task.leases.len() < self.policy.copies_of_one()
@@ -273,8 +273,8 @@ impl<'a> Case<'a> {
             false => e.speed(to).min(e.speed(self.holder)),
         };
         let again = e.transfers(task, Some(to)) + work.time_at(speed);
-        let has_shorter_way =
-            (!is_in_transfer || to.is_own() || self.is_warm(to)) && to.standing.unproven.is_none();
+        let has_shorter_way = (!is_in_transfer || to.is_own() || self.is_warm(to))
+            && to.assessment.unproven.is_none();
         if let Some(remedy) = self.shortcut(again).filter(|_| has_shorter_way) {
             return Some(remedy);
         }
@@ -295,7 +295,7 @@ impl<'a> Case<'a> {
     fn shortcut(&self, again: Span) -> Option<Remedy> {
         let (lease, task, left) = (self.lease, self.task, self.outlook.left);
         let again = again + RESTART_GAIN.saturating_mul(1 << task.restarts.min(20));
-        let is_placed = self.holder.standing.is_preferred || task.wish.known_at.is_some();
+        let is_placed = self.holder.assessment.is_preferred || task.wish.known_at.is_some();
         if is_placed
             && lease.starved_since.is_none()
             && self.holder.cores <= self.holder.window.slots
@@ -320,7 +320,7 @@ impl<'a> Case<'a> {
     }
 
     /// Returns true if the estimate of a worker's transfers rests on evidence: it has the shared inputs, waits for nothing
-    /// itself, and either its line is measured, or the holder waits for those inputs.
+    /// itself, and either its link is measured, or the holder waits for those inputs.
     fn is_warm(&self, to: &Claimant) -> bool {
         let (s, heavy) = (self.e.s, &self.task.heavy);
         let shared = || heavy.iter().filter(|name| s.shared_inputs.is_shared(name));
@@ -328,7 +328,7 @@ impl<'a> Case<'a> {
         let is_settled =
             |it: &ActiveLease| it.started.is_some() && it.pending.is_none() || it.at == s.now;
         has_inputs(to)
-            && (to.line.is_fast() || !has_inputs(self.holder))
+            && (to.link.is_fast() || !has_inputs(self.holder))
             && s.table.held_by(to).all(is_settled)
     }
 
@@ -336,12 +336,14 @@ impl<'a> Case<'a> {
     /// trial, the task may end later than without the worker.
     fn is_doubted_by(&self, to: &Claimant) -> bool {
         let (s, history) = (self.e.s, self.e.s.record.history());
-        let here = || self.e.work(self.task).time_at(to.standing.speed) + limits::LATE_RUN_TIME_MIN;
-        let is_unconfirmed = |it: &Claimant| history.observed(it.peer).may_trail(it.standing.speed);
+        let here =
+            || self.e.work(self.task).time_at(to.assessment.speed) + limits::LATE_RUN_TIME_MIN;
+        let is_unconfirmed =
+            |it: &Claimant| history.observed(it.peer).may_trail(it.assessment.speed);
         to.is_own()
             && self.outlook.may_try
             && self.lease.pending.is_none()
-            && !self.holder.standing.is_preferred
+            && !self.holder.assessment.is_preferred
             && (is_unconfirmed(self.holder) || is_unconfirmed(to))
             && is_clearly_sooner(here(), self.lease.ran(s.now))
     }

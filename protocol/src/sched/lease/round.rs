@@ -161,7 +161,7 @@ impl<'a> Round<'a> {
         let mut plan = Plan::new(estimator, to);
         let mut first = 0;
         while let Some(task) =
-            tasks.get(first).filter(|_| !self.is_directed && !to.standing.is_preferred)
+            tasks.get(first).filter(|_| !self.is_directed && !to.assessment.is_preferred)
         {
             match plan.place(task, known) {
                 Choice::Here => break,

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::absences::Absences;
-use super::claimant::{Claimant, ClaimantId, Health, Standing};
+use super::claimant::{Assessment, Claimant, ClaimantId, Health};
 use super::inputs::SharedInputs;
 use super::latecomers::Latecomers;
-use super::outputs::OutputCustody;
+use super::outputs::OutputHolders;
 use super::table::LeaseTable;
 use super::task::Task;
 use super::timers::Timers;
@@ -32,13 +32,13 @@ pub(super) struct Schedule {
     pub(super) table: LeaseTable,
     pub(super) shared_inputs: SharedInputs,
     pub(super) verifier: Verifier,
-    pub(super) custody: OutputCustody,
+    pub(super) kept_outputs: OutputHolders,
     pub(super) record: TrackRecord,
     pub(super) latecomers: Latecomers,
     pub(super) absences: Absences,
     pub(super) timers: Timers,
-    /// Times at which machines have rested.
-    rests: BTreeSet<(Time, Option<PeerId>)>,
+    /// Times at which the quarantines of machines end.
+    quarantines: BTreeSet<(Time, Option<PeerId>)>,
     pub(super) counts: LeaseCounters,
     /// Number of other members that are connected.
     pub(super) members: usize,
@@ -70,7 +70,7 @@ impl Schedule {
         }
         task.is_public = self.verifier.is_public(task.run);
         self.shared_inputs.add_uses(&task.heavy);
-        task.inputs = self.custody.input_places(&task.thunk, &self.shared_inputs);
+        task.inputs = self.kept_outputs.input_places(&task.thunk, &self.shared_inputs);
         self.table.add(task);
     }
 
@@ -79,10 +79,10 @@ impl Schedule {
         let (task, claimant) = (self.table.task(run)?, self.table.claimants.get(to)?);
         debug_assert!(self.verifier.admits(run, claimant));
         let (lease, name, thunk) = (LeaseId(self.counts.leased), task.name, task.thunk.clone());
-        let time = self.record.work(task).time_at(claimant.standing.speed);
+        let time = self.record.work(task).time_at(claimant.assessment.speed);
         if claimant.is_own() {
-            self.custody.copy_inputs(self.now, task, &mut self.effects);
-        } else if let Some(terms) = self.custody.terms(lease, task, claimant) {
+            self.kept_outputs.copy_inputs(self.now, task, &mut self.effects);
+        } else if let Some(terms) = self.kept_outputs.terms(lease, task, claimant) {
             self.send(to, FromRequester::Terms(terms));
         }
         self.absences.remove(run);
@@ -188,9 +188,9 @@ impl Schedule {
         self.table.queues().public_len().saturating_sub(awaited)
     }
 
-    fn standing(&self, claimant: &Claimant) -> Standing {
+    fn assessment(&self, claimant: &Claimant) -> Assessment {
         let volunteer = claimant.peer.zip(claimant.cohort);
-        Standing {
+        Assessment {
             health: self.record.health(self.now, claimant.peer),
             speed: self.record.history().speed(claimant.peer),
             is_preferred: self.latecomers.is_preferred(claimant.peer),
@@ -199,45 +199,45 @@ impl Schedule {
         }
     }
 
-    /// Gives the claimant of a machine its current standing.
-    pub(super) fn update_standing(&mut self, machine: Option<PeerId>) {
+    /// Gives the claimant of a machine its current assessment.
+    pub(super) fn update_assessment(&mut self, machine: Option<PeerId>) {
         let Some(old) = self.table.claimants.of(machine) else { return };
-        let standing = self.standing(old);
-        if standing == old.standing {
+        let assessment = self.assessment(old);
+        if assessment == old.assessment {
             return;
         }
         let Some(claimant) = self.table.claimants.of_mut(machine) else { return };
-        if std::mem::replace(&mut claimant.standing, standing).health != standing.health {
+        if std::mem::replace(&mut claimant.assessment, assessment).health != assessment.health {
             claimant.last_lease = None;
-            if let Health::Resting(until) = standing.health {
-                self.rests.insert((until, machine));
+            if let Health::Quarantined(until) = assessment.health {
+                self.quarantines.insert((until, machine));
             }
         }
     }
 
-    pub(super) fn update_all_standings(&mut self) {
+    pub(super) fn update_all_assessments(&mut self) {
         for machine in Vec::from_iter(self.table.claimants.values().map(|it| it.peer)) {
-            self.update_standing(machine);
+            self.update_assessment(machine);
         }
     }
 
-    pub(super) fn next_rested(&self) -> Option<Time> {
-        self.rests.first().map(|(at, _)| *at)
+    pub(super) fn next_release(&self) -> Option<Time> {
+        self.quarantines.first().map(|(at, _)| *at)
     }
 
     /// Passes all changes on to the claimants and their indexes.
     pub(super) fn refresh(&mut self) {
-        while self.next_rested().is_some_and(|at| at <= self.now)
-            && let Some((_, machine)) = self.rests.pop_first()
+        while self.next_release().is_some_and(|at| at <= self.now)
+            && let Some((_, machine)) = self.quarantines.pop_first()
         {
-            self.update_standing(machine);
+            self.update_assessment(machine);
         }
-        match self.record.reputations.take_changes().zip(self.verifier.take_changes()) {
+        match self.record.reliability.take_changes().zip(self.verifier.take_changes()) {
             Some((machines, volunteers)) => {
                 let changed = machines.into_iter().chain(volunteers.into_iter().map(Some));
-                changed.for_each(|machine| self.update_standing(machine));
+                changed.for_each(|machine| self.update_assessment(machine));
             }
-            None => self.update_all_standings(),
+            None => self.update_all_assessments(),
         }
         self.table.update_own_window();
         self.table.claimants.reindex();
@@ -263,7 +263,7 @@ impl Schedule {
     pub(super) fn check_invariants(&mut self) {
         let (tasks, claimants) = (self.table.tasks(), &self.table.claimants);
         self.unchecked += 1;
-        let size = tasks.len() + claimants.workers() as usize + self.custody.outputs();
+        let size = tasks.len() + claimants.workers() as usize + self.kept_outputs.outputs();
         if !cfg!(debug_assertions) || size > CHECKED_ALWAYS && self.unchecked < size / CHECKED_EACH
         {
             return;
@@ -275,15 +275,16 @@ impl Schedule {
         debug_assert_eq!(unconfirmed.count(), self.record.unconfirmed());
         self.verifier.check_invariants(|run| tasks.contains_key(run));
         debug_assert!(tasks.values().all(|it| it.is_public == self.verifier.is_public(it.run)));
-        self.custody.check_invariants();
+        self.kept_outputs.check_invariants();
     }
 
-    /// Checks that the standings are up to date after a refresh, whenever the other invariants were checked last.
-    pub(super) fn check_standings(&self) {
+    /// Checks that the assessments are up to date after a refresh, whenever the other invariants were checked last.
+    pub(super) fn check_assessments(&self) {
         // A speed also changes with the runs of others. The next claim brings that up to date.
-        let current = |it: &Claimant| Standing { speed: it.standing.speed, ..self.standing(it) };
+        let current =
+            |it: &Claimant| Assessment { speed: it.assessment.speed, ..self.assessment(it) };
         if cfg!(debug_assertions) && self.unchecked == 0 {
-            self.table.claimants.values().for_each(|it| assert_eq!(it.standing, current(it)));
+            self.table.claimants.values().for_each(|it| assert_eq!(it.assessment, current(it)));
         }
     }
 }

@@ -45,7 +45,7 @@ impl Leases {
 
     fn room_of(&self, now: Time, claimant: &Claimant) -> Option<Room> {
         let volunteers = self.schedule.verifier.volunteers();
-        let [slots, all] = match claimant.standing.unproven {
+        let [slots, all] = match claimant.assessment.unproven {
             Some(_) => [*self.probation.invited.get(&claimant.id)?; 2],
             // The driver cannot know from which programs a volunteer is barred.
             None if claimant.peer.is_some_and(|it| !volunteers.is_blameless(it)) => return None,

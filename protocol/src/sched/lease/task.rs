@@ -9,10 +9,10 @@ use super::ready_queues::QueuePosition;
 use crate::limits;
 use crate::name::{ThunkName, ValueName};
 use crate::peer::PeerId;
-use crate::sched::custody::OutputPolicy;
 use crate::sched::estimate::Kind;
 use crate::sched::force::{Failure, RunId};
 use crate::sched::history::Step;
+use crate::sched::kept_outputs::OutputPolicy;
 use crate::sched::level::Level;
 use crate::thunk::{OutputObject, Thunk};
 use crate::time::{Span, Time};
@@ -115,7 +115,7 @@ pub(super) struct ActiveLease {
     pub(super) starved_since: Option<Time>,
     /// Total time for which it has starved before.
     pub(super) starved: Span,
-    /// True if it has starved or was resumed, so that its times say nothing about its machine or line.
+    /// True if it has starved or was resumed, so that its times say nothing about its machine or link.
     pub(super) is_disturbed: bool,
     /// Time of its program, as its result states it; zero if unknown.
     pub(super) wall_time: Span,

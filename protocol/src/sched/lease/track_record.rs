@@ -1,9 +1,9 @@
-//! Experience from earlier runs: the reputations of machines, the history of run times, and the failures of thunks.
+//! Experience from earlier runs: the reliability of machines, the history of run times, and the failures of thunks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::claimant::{Claimant, Health};
-use super::line::Line;
+use super::link::NetworkLink;
 use super::own_slots::SessionId;
 use super::task::Task;
 use super::tuning::UNKNOWN_WORK;
@@ -12,20 +12,20 @@ use crate::name::ThunkName;
 use crate::peer::PeerId;
 use crate::sched::estimate::{Kind, RunTimeTable};
 use crate::sched::history::{History, Speed, Step, Work};
-use crate::sched::reputation::{Reputations, Trust};
+use crate::sched::reliability::{ReliabilityTable, Trust};
 use crate::time::{Span, Time};
 
 /// Experience of one requester. A peer of `None` is this machine.
 #[derive(Default)]
 pub(super) struct TrackRecord {
-    pub(super) reputations: Reputations,
+    pub(super) reliability: ReliabilityTable,
     /// Run times of kinds since the node started, as the policies of speculation read them.
     run_times: RunTimeTable,
     history: History,
-    /// The lines to all near workers, as one; `None` until one is measured.
-    near: Option<Line>,
-    /// The lines to all workers, as one.
-    all: Line,
+    /// The links to all near workers, as one; `None` until one is measured.
+    near: Option<NetworkLink>,
+    /// The links to all workers, as one.
+    all: NetworkLink,
     /// Kinds that belong to sessions of the current batch, and a number that no earlier batch has.
     batch_kinds: BTreeSet<Kind>,
     batch: u64,
@@ -69,27 +69,27 @@ impl TrackRecord {
         self.history.record_claim(claimant.peer, speed);
     }
 
-    pub(super) fn near(&self) -> &Line {
-        self.near.as_ref().unwrap_or(&Line::NEAR)
+    pub(super) fn near(&self) -> &NetworkLink {
+        self.near.as_ref().unwrap_or(&NetworkLink::NEAR)
     }
 
-    /// Returns the line to a worker that is not measured. If those to the others are slow, this machine's own link
+    /// Returns the link to a worker that is not measured. If those to the others are slow, this machine's own link
     /// probably is.
-    pub(super) fn unknown_line(&self) -> &Line {
+    pub(super) fn unknown_link(&self) -> &NetworkLink {
         if self.all.is_slow() { &self.all } else { self.near() }
     }
 
-    /// Applies a measurement to the line of a worker, and to those that stand for several.
-    pub(super) fn measure_line(
+    /// Applies a measurement to the link of a worker, and to those that stand for several.
+    pub(super) fn measure_link(
         &mut self,
         worker: Option<&mut Claimant>,
-        measure: impl Fn(&mut Line),
+        measure: impl Fn(&mut NetworkLink),
     ) {
-        let Some(Claimant { line, .. }) = worker else { return };
-        measure(line);
+        let Some(Claimant { link, .. }) = worker else { return };
+        measure(link);
         measure(&mut self.all);
-        if !line.is_slow() {
-            measure(self.near.get_or_insert(Line::NEAR));
+        if !link.is_slow() {
+            measure(self.near.get_or_insert(NetworkLink::NEAR));
         }
     }
 
@@ -119,8 +119,8 @@ impl TrackRecord {
     /// Returns the health of a machine, from all its failures.
     pub(super) fn health(&self, now: Time, peer: Option<PeerId>) -> Health {
         let is_suspect = |it: &Suspect| it.failures_in_a_row > 1 && it.unconfirmed > 0;
-        match self.reputations.trust(now, peer) {
-            Trust::Nothing(until) => Health::Resting(until),
+        match self.reliability.trust(now, peer) {
+            Trust::Nothing(until) => Health::Quarantined(until),
             _ if peer.is_some() && self.suspects.get(&peer).is_some_and(is_suspect) => {
                 Health::Suspect
             }
@@ -135,7 +135,7 @@ impl TrackRecord {
 
     pub(super) fn speed_permille(&self, peer: Option<PeerId>) -> u64 {
         let claimed = || self.history.speed(peer).permille();
-        self.reputations.get(peer).map_or_else(claimed, |reputation| reputation.speed_permille)
+        self.reliability.get(peer).map_or_else(claimed, |reliability| reliability.speed_permille)
     }
 
     pub(super) fn has_failed(&self, name: ThunkName, peer: Option<PeerId>) -> bool {
@@ -154,9 +154,9 @@ impl TrackRecord {
         self.history.record_disturbed(step, peer, took);
     }
 
-    /// Copies the speed of a machine to its reputation, which `status` shows.
+    /// Copies the speed of a machine to its reliability, which `status` shows.
     fn update_speed(&mut self, now: Time, peer: Option<PeerId>) {
-        self.reputations.set_speed(now, peer, self.history.speed(peer).permille());
+        self.reliability.set_speed(now, peer, self.history.speed(peer).permille());
     }
 
     /// Records that a copy has overtaken a run after this time.
@@ -173,7 +173,7 @@ impl TrackRecord {
 
     /// Records a result that says nothing about run times.
     pub(super) fn answered(&mut self, now: Time, peer: PeerId) {
-        self.reputations.record_success(now, Some(peer), Span::ZERO, Span::ZERO);
+        self.reliability.record_success(now, Some(peer), Span::ZERO, Span::ZERO);
     }
 
     /// Blames the machines where a thunk failed that has now succeeded elsewhere. On `faulty`, its program has failed.
@@ -188,20 +188,20 @@ impl TrackRecord {
         let mut failed_at = self.avoid.remove(&name).unwrap_or_default();
         if let Some(peer) = faulty.filter(|_| faulty != succeeded_at) {
             failed_at.remove(&faulty);
-            self.reputations.record_fault(now, peer);
+            self.reliability.record_fault(now, peer);
         }
         for peer in failed_at.into_iter().filter(|peer| *peer != succeeded_at) {
-            self.reputations.record_failure(now, peer);
+            self.reliability.record_failure(now, peer);
         }
     }
 
     /// Records that a program has failed on a machine. Returns true if the machine is suspect.
     pub(super) fn record_program_failure(&mut self, now: Time, peer: Option<PeerId>) -> bool {
-        let has_fault = self.reputations.get(peer).is_some_and(|it| it.fault(now).is_some());
+        let has_fault = self.reliability.get(peer).is_some_and(|it| it.fault(now).is_some());
         if self.suspects.len() >= limits::SCORES_KEPT {
             self.suspects.retain(|_, suspect| suspect.unconfirmed > 0);
         }
-        self.reputations.mark_changed(peer);
+        self.reliability.mark_changed(peer);
         let failures = &mut self.suspects.entry(peer).or_default().failures_in_a_row;
         *failures = failures.saturating_add(1 + u32::from(has_fault));
         *failures > 1
@@ -223,7 +223,7 @@ impl TrackRecord {
 
     pub(super) fn add_unconfirmed(&mut self, peer: Option<PeerId>) {
         self.suspects.entry(peer).or_default().unconfirmed += 1;
-        self.reputations.mark_changed(peer);
+        self.reliability.mark_changed(peer);
     }
 
     pub(super) fn remove_unconfirmed(&mut self, peer: Option<PeerId>) {
@@ -238,7 +238,7 @@ impl TrackRecord {
     fn change_suspect(&mut self, peer: Option<PeerId>, change: impl FnOnce(&mut Suspect)) {
         let Some(suspect) = self.suspects.get_mut(&peer) else { return };
         change(suspect);
-        self.reputations.mark_changed(peer);
+        self.reliability.mark_changed(peer);
         if *suspect == Suspect::default() {
             self.suspects.remove(&peer);
         }

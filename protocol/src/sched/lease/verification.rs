@@ -29,7 +29,7 @@ use crate::thunk::{Reduction, Thunk};
 use crate::time::{Span, Time};
 use crate::wire::admission::Cohort;
 use crate::wire::claim::LeaseId;
-use crate::wire::standing::Testimony;
+use crate::wire::reputation::Endorsement;
 
 /// Effect of the verification of volunteers' results.
 #[derive(Debug, PartialEq)]
@@ -131,7 +131,7 @@ impl Verifier {
         &self.volunteers
     }
 
-    /// Sets the standing of the volunteers, before the first one claims.
+    /// Sets the reputation of the volunteers, before the first one claims.
     pub(super) fn set_volunteers(&mut self, volunteers: Volunteers) {
         self.volunteers = volunteers;
     }
@@ -141,11 +141,11 @@ impl Verifier {
         self.postponed.remove(&peer);
     }
 
-    pub(super) fn adopt(&mut self, testimony: &Testimony) {
-        self.volunteers.adopt(testimony);
+    pub(super) fn adopt(&mut self, endorsement: &Endorsement) {
+        self.volunteers.adopt(endorsement);
     }
 
-    /// Returns the volunteers whose standing or allowance has changed since the last call; `None` if any may have.
+    /// Returns the volunteers whose reputation or allowance has changed since the last call; `None` if any may have.
     pub(super) fn take_changes(&mut self) -> Option<Vec<PeerId>> {
         let changes = self.volunteers.changes.take();
         match &changes {

@@ -60,7 +60,7 @@ pub enum Reach {
     /// None.
     Here,
     /// Those for which this machine has no core.
-    Rest,
+    Overflow,
     /// All that they can run.
     All,
 }
@@ -337,7 +337,7 @@ impl Offloader {
 
     /// Returns the time at which an [`Input::Tick`] may make room.
     pub fn next_deadline(&self) -> Option<Time> {
-        let is_probing = self.slots > 0 && self.policy.reach == Reach::Rest && !self.are_long();
+        let is_probing = self.slots > 0 && self.policy.reach == Reach::Overflow && !self.are_long();
         let probed = self.here.values().max().filter(|_| is_probing).map(|start| *start + PROBE);
         probed.into_iter().chain(self.paused_until).min()
     }

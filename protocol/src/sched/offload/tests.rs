@@ -4,7 +4,8 @@ use super::*;
 use crate::limits;
 use crate::random::Random;
 
-const REST: OffloadPolicy = OffloadPolicy { jobs: 2, reach: Reach::Rest, has_own_cores: false };
+const OVERFLOW: OffloadPolicy =
+    OffloadPolicy { jobs: 2, reach: Reach::Overflow, has_own_cores: false };
 
 /// A caller with commands, and workers with one queue.
 struct World {
@@ -122,14 +123,14 @@ fn effects_of(machine: &mut Offloader, now_ms: u64, input: Input) -> Vec<Effect>
 #[test]
 fn equal_commands_take_the_fewest_waves() {
     for (count, waves) in [(66, 1), (67, 2), (256, 4), (264, 4)] {
-        let time = World::new(REST, 64, vec![Span::from_s(6); count]).run();
+        let time = World::new(OVERFLOW, 64, vec![Span::from_s(6); count]).run();
         assert!(time <= Span::from_s(6 * waves) + PROBE, "{count} commands take {time:?}");
     }
 }
 
 #[test]
 fn short_commands_stay_here() {
-    let mut world = World::new(REST, 64, vec![Span::from_ms(3); 1000]);
+    let mut world = World::new(OVERFLOW, 64, vec![Span::from_ms(3); 1000]);
     world.run();
     assert_eq!(world.offers, 0);
 }
@@ -137,12 +138,12 @@ fn short_commands_stay_here() {
 #[test]
 fn long_commands_after_short_ones_leave() {
     let times = [vec![Span::from_ms(1); 500], vec![Span::from_s(6); 66]].concat();
-    assert!(World::new(REST, 64, times).run() < Span::from_s(7));
+    assert!(World::new(OVERFLOW, 64, times).run() < Span::from_s(7));
 }
 
 #[test]
 fn commands_that_keep_coming_back_are_no_longer_offered() {
-    let mut world = World::new(REST, 8, vec![Span::from_s(1); 200]);
+    let mut world = World::new(OVERFLOW, 8, vec![Span::from_s(1); 200]);
     world.refused_permille = 1000;
     world.run();
     assert!(world.offers <= 8 + AHEAD_MIN + REFUSALS_MAX as usize, "{} offers", world.offers);
@@ -153,7 +154,7 @@ fn each_command_of_a_mixed_series_is_offered_once_however_many_come_back() {
     for seed in 0..300 {
         let mut random = Random::new(seed);
         let policy =
-            OffloadPolicy { jobs: 1 + random.below(4) as usize, reach: Reach::All, ..REST };
+            OffloadPolicy { jobs: 1 + random.below(4) as usize, reach: Reach::All, ..OVERFLOW };
         let slots = 1 + random.below(40) as usize;
         let times = Vec::from_iter((0..seed % 150).map(|_| Span::from_ms(random.below(3000))));
         let mut world = World::new(policy, slots, times.clone());
@@ -171,8 +172,8 @@ fn each_command_of_a_mixed_series_is_offered_once_however_many_come_back() {
 fn every_command_ends_once_and_no_slot_idles() {
     for seed in 0..300 {
         let mut random = Random::new(seed);
-        let reach = [Reach::Here, Reach::Rest, Reach::All][random.below(3) as usize];
-        let policy = OffloadPolicy { jobs: 1 + random.below(4) as usize, reach, ..REST };
+        let reach = [Reach::Here, Reach::Overflow, Reach::All][random.below(3) as usize];
+        let policy = OffloadPolicy { jobs: 1 + random.below(4) as usize, reach, ..OVERFLOW };
         let slots = 1 + random.below(40) as usize;
         let time = |_| Span::from_ms(200 + random.below(3000));
         let times = Vec::from_iter((0..seed % 150).map(time));
@@ -188,7 +189,7 @@ fn every_command_ends_once_and_no_slot_idles() {
         assert!(reach != Reach::All || world.here.is_empty(), "seed {seed}");
         let width = match reach {
             Reach::Here => policy.jobs,
-            Reach::Rest => policy.jobs + slots,
+            Reach::Overflow => policy.jobs + slots,
             Reach::All => slots,
         };
         // Graham's bound for list scheduling.
@@ -200,7 +201,7 @@ fn every_command_ends_once_and_no_slot_idles() {
 
 #[test]
 fn unclaimed_commands_pause_offers_until_a_worker_joins() {
-    let mut machine = Offloader::new(OffloadPolicy { jobs: 1, reach: Reach::All, ..REST });
+    let mut machine = Offloader::new(OffloadPolicy { jobs: 1, reach: Reach::All, ..OVERFLOW });
     let [a, b] = [0, 1].map(WorkId);
     for id in [a, b] {
         assert_eq!(
@@ -218,7 +219,7 @@ fn unclaimed_commands_pause_offers_until_a_worker_joins() {
 
 #[test]
 fn a_halt_drops_commands_that_wait_or_come_back() {
-    let mut machine = Offloader::new(OffloadPolicy { jobs: 1, reach: Reach::All, ..REST });
+    let mut machine = Offloader::new(OffloadPolicy { jobs: 1, reach: Reach::All, ..OVERFLOW });
     let [a, b, c] = [0, 1, 2].map(WorkId);
     for (id, need) in [(a, Need::Here), (b, Need::Here), (c, Need::Anywhere)] {
         effects_of(&mut machine, 0, Input::Submit(id, need));
@@ -233,7 +234,7 @@ fn a_halt_drops_commands_that_wait_or_come_back() {
 
 #[test]
 fn calls_of_a_build_never_wait() {
-    let mut machine = Offloader::new(OffloadPolicy { jobs: 1, has_own_cores: true, ..REST });
+    let mut machine = Offloader::new(OffloadPolicy { jobs: 1, has_own_cores: true, ..OVERFLOW });
     effects_of(&mut machine, 0, workers(1));
     let mut submit =
         |now, id| effects_of(&mut machine, now, Input::Submit(WorkId(id), Need::Anywhere));
@@ -253,7 +254,7 @@ const THUNK: Need = Need::Thunk { has_devices: false };
 
 #[test]
 fn a_core_that_is_idle_at_the_end_is_lent_for_a_second_copy() {
-    let mut machine = Offloader::new(OffloadPolicy { jobs: 1, ..REST });
+    let mut machine = Offloader::new(OffloadPolicy { jobs: 1, ..OVERFLOW });
     let [here, there] = [0, 1].map(WorkId);
     effects_of(&mut machine, 0, workers(1));
     effects_of(&mut machine, 0, Input::Submit(here, Need::Anywhere));
@@ -270,7 +271,7 @@ fn a_core_that_is_idle_at_the_end_is_lent_for_a_second_copy() {
 
 #[test]
 fn thunks_and_commands_that_nobody_claims_come_back_at_the_same_time() {
-    let policy = OffloadPolicy { reach: Reach::All, ..REST };
+    let policy = OffloadPolicy { reach: Reach::All, ..OVERFLOW };
     let mut machine = Offloader::new(policy).with_thunks(OwnPart::Returns);
     let [command, thunk] = [0, 1].map(WorkId);
     effects_of(&mut machine, 0, Input::Submit(command, Need::Anywhere));
@@ -287,7 +288,7 @@ fn thunks_and_commands_that_nobody_claims_come_back_at_the_same_time() {
 
 #[test]
 fn thunks_stay_at_the_node_while_it_finds_the_results_of_others() {
-    let mut machine = Offloader::new(REST).with_thunks(OwnPart::Cores);
+    let mut machine = Offloader::new(OVERFLOW).with_thunks(OwnPart::Cores);
     let ([found, waiting], due) = ([0, 1].map(WorkId), limits::LOCAL_FALLBACK.ms());
     effects_of(&mut machine, 0, Input::Submit(found, THUNK));
     effects_of(&mut machine, 0, Input::Submit(waiting, THUNK));
@@ -304,7 +305,7 @@ fn each_thunk_ends_once_whatever_workers_do() {
         let parts =
             [OwnPart::Cores, OwnPart::Returns, OwnPart::UnisolatedReturns, OwnPart::Nothing];
         let part = parts[seed as usize % parts.len()];
-        let mut machine = Offloader::new(REST).with_thunks(part);
+        let mut machine = Offloader::new(OVERFLOW).with_thunks(part);
         let count = 1 + random.below(20);
         let mut inputs = VecDeque::from([Input::Cores(2)]);
         inputs.extend((0..count).map(|id| Input::Submit(WorkId(id), THUNK)));

@@ -19,7 +19,7 @@ mod process;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh_protocol::membership::{Registry, SigningKey, Standing};
+use mesh_protocol::membership::{Registry, SigningKey, Validity};
 use mesh_protocol::name::Digest;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::random::Random;
@@ -231,10 +231,10 @@ impl World {
             machine.monthly_since_s = now_s;
         }
         let is_monthly = now_s - machine.monthly_since_s >= MONTH_S;
-        match machine.registry.standing(now_s) {
-            Standing::Expired(_) if !is_monthly => self.repair(number),
-            standing @ (Standing::Expired(_) | Standing::Revoked | Standing::Left) => {
-                self.violate(&format!("honest member {number} is lost: {standing:?}"));
+        match machine.registry.validity(now_s) {
+            Validity::Expired(_) if !is_monthly => self.repair(number),
+            validity @ (Validity::Expired(_) | Validity::Revoked | Validity::Left) => {
+                self.violate(&format!("honest member {number} is lost: {validity:?}"));
             }
             _ => (),
         }
@@ -246,13 +246,13 @@ impl World {
         for &number in &honest {
             let registry = &self.machines[number].registry;
             registry.assert_invariants();
-            let standing = registry.standing(self.now_s);
+            let validity = registry.validity(self.now_s);
             let lacks = |other: &&usize| {
                 Some(**other) != newcomer && registry.roles(self.id(**other), self.now_s).is_none()
             };
             let lacking: Vec<&usize> = honest.iter().filter(lacks).collect();
-            if standing != Standing::Valid || !lacking.is_empty() {
-                self.violate(&format!("member {number} is {standing:?}, and lacks {lacking:?}"));
+            if validity != Validity::Valid || !lacking.is_empty() {
+                self.violate(&format!("member {number} is {validity:?}, and lacks {lacking:?}"));
             }
         }
         for number in self.all(|number| self.runs(number) && !self.is_honest(number)) {

@@ -86,11 +86,11 @@ impl World {
         }
     }
 
-    /// Lets a member redeem the ticket that its registry has accepted. Returns true if it is in good standing then.
+    /// Lets a member redeem the ticket that its registry has accepted. Returns true if its certificate is valid then.
     pub(super) fn redeem(&mut self, at: usize) -> bool {
         self.renew(at, renewals::Input::Ticket, Span::ZERO);
         let registry = &self.machines[at].registry;
-        registry.issuer().is_none() && registry.standing(self.now_s).is_good()
+        registry.issuer().is_none() && registry.validity(self.now_s).is_good()
     }
 
     /// Passes an input to [`Renewals`] at this time within the step, and performs the effects.

@@ -11,7 +11,7 @@ use mesh_protocol::disclosure::Audience;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::random::Random;
-use mesh_protocol::sched::audit::{AuditResult, Standings, Volunteers};
+use mesh_protocol::sched::audit::{AuditResult, Reputations, Volunteers};
 use mesh_protocol::sched::force::RunId;
 use mesh_protocol::sched::lease::{Effect, Input, LeasePolicy, Leases, Verification};
 use mesh_protocol::sched::level::Level;
@@ -83,7 +83,7 @@ impl Maintainer {
     pub fn new(seed: u64) -> Self {
         let (mut leases, mut random) =
             (Leases::new(LeasePolicy::default(), MACHINE), Random::new(seed));
-        let volunteers = Box::new(Volunteers::new(Standings::default(), 0, random.bits()));
+        let volunteers = Box::new(Volunteers::new(Reputations::default(), 0, random.bits()));
         for input in [
             Input::Volunteers(volunteers),
             Input::OwnSlots(OWN_SLOTS),
@@ -94,10 +94,10 @@ impl Maintainer {
         Self { leases, random, now: Time::ZERO, next_run: 0 }
     }
 
-    /// Receives the standing that another maintainer shares.
+    /// Receives the reputation that another maintainer shares.
     pub fn meet(&mut self, other: &Self) {
-        let testimony = Box::new(other.leases.volunteers().testimony());
-        self.leases.handle(self.now, Input::Testimony(testimony), &mut Vec::new());
+        let endorsement = Box::new(other.leases.volunteers().endorsement());
+        self.leases.handle(self.now, Input::Endorsement(endorsement), &mut Vec::new());
     }
 
     /// Returns true if a volunteer has earned the trust of this maintainer.

@@ -504,7 +504,7 @@ fn a_script_that_varies_keeps_no_other_script_from_volunteers() {
 }
 
 #[test]
-fn a_second_member_adopts_the_standing_of_a_volunteer() {
+fn a_second_member_adopts_the_reputation_of_a_volunteer() {
     let mut members = TestMesh::on_loopback(1);
     let (mut volunteer, place) = (Volunteer::join(&members, "v"), Place::new(ONLY_VOLUNTEERS));
     place.compile(&members, "text", 12);
@@ -512,7 +512,7 @@ fn a_second_member_adopts_the_standing_of_a_volunteer() {
     members.admit_another();
     let file = members.home(1).home().join("identity/standing");
     let has_volunteer = |bytes: Vec<u8>| bytes.windows(id.0.len()).any(|it| it == id.0);
-    wait_until("the testimony", || fs::read(&file).is_ok_and(has_volunteer));
+    wait_until("the endorsement", || fs::read(&file).is_ok_and(has_volunteer));
     volunteer.node.wait_for_line("n1 connected");
     members.take(0).interrupt();
     let line = format!(

@@ -7,7 +7,7 @@ use mesh_node_net::in_place::in_place;
 use mesh_node_transfer::Sources;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::sched::custody::OutputPolicy;
+use mesh_protocol::sched::kept_outputs::OutputPolicy;
 use mesh_protocol::sched::lease::{Leases, OutputCopy, Ready, SessionId, Wish};
 
 use super::LeasingLoop;

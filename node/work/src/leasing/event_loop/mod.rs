@@ -336,7 +336,7 @@ impl LeasingLoop {
         }
     }
 
-    /// Continues with the saved standing of the workers.
+    /// Continues with the saved reputation of the workers.
     pub(super) fn oversee(&mut self, oversight: Oversight, check_permille: u32, seed: u64) {
         let volunteers = self.overseer.restore(oversight, check_permille, seed, &mut self.tasks);
         self.lease(lease::Input::Volunteers(Box::new(volunteers)));

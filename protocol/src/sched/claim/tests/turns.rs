@@ -101,7 +101,7 @@ impl Pool {
                         let is_announced = claim.window == Window::default();
                         assert!(
                             is_announced || self.bench.claims.slots == 0,
-                            "its reputation would suffer"
+                            "its reliability would suffer"
                         );
                         claim.window = Window::default();
                         claim.leases -= leases.len() as u32;

@@ -19,12 +19,12 @@ fn indexes_match_a_search_of_all_claimants() {
             (0, Some(&mut Claimant { id, .. })) => claimants.remove(id),
             (1..3, Some(it)) => it.last_sent = now,
             (3, Some(it)) => it.last_received = now,
-            (4, Some(it)) => it.standing.speed = Speed::claimed(random.below(900) as u32),
+            (4, Some(it)) => it.assessment.speed = Speed::claimed(random.below(900) as u32),
             (5, Some(it)) => {
-                it.standing.health = [Health::Good, Health::Resting(now)][step as usize % 2]
+                it.assessment.health = [Health::Good, Health::Quarantined(now)][step as usize % 2]
             }
             (6, Some(it)) => {
-                it.standing.unproven = it.cohort.and([None, Some(3)][step as usize % 2])
+                it.assessment.unproven = it.cohort.and([None, Some(3)][step as usize % 2])
             }
             (_, Some(it)) => it.cores = random.below(7) as u32,
             (_, None) => claimants.insert(Claimant {
@@ -45,7 +45,7 @@ fn indexes_match_a_search_of_all_claimants() {
             claimants.values().filter_map(Claimant::deadline).min()
         );
         assert!(all(&|it| it.deadline() <= Some(now)).is_subset(&claimants.due(now)));
-        let is_new = |it: &Claimant| it.standing.unproven.is_some();
+        let is_new = |it: &Claimant| it.assessment.unproven.is_some();
         let ranked = claimants.ranked(Bound::Unbounded).map(|(_, it)| it.id);
         assert_eq!(
             BTreeSet::from_iter(ranked),
@@ -53,9 +53,9 @@ fn indexes_match_a_search_of_all_claimants() {
         );
         let idle = BTreeSet::from_iter(claimants.idle().map(|it| it.id));
         assert_eq!(idle, all(&|it| it.idle() > 0 && !is_new(it)));
-        let reliable = all(&|it| it.standing.health == Health::Good && !is_new(it));
+        let reliable = all(&|it| it.assessment.health == Health::Good && !is_new(it));
         assert_eq!(BTreeSet::from_iter(claimants.fastest().map(|it| it.id)), reliable);
-        assert!(claimants.fastest().is_sorted_by_key(|it| !it.standing.speed.permille()));
+        assert!(claimants.fastest().is_sorted_by_key(|it| !it.assessment.speed.permille()));
         let members = reliable.intersection(&all(&|it| it.cohort.is_none())).count();
         assert_eq!(claimants.checkers(None), (4 * reliable.len(), 4 * members));
     }

@@ -25,7 +25,10 @@ fn a_final_failure_counts_when_a_second_machine_has_it() {
         );
         assert_eq!(bench.ended(), [(run, passes)]);
         let fault = bench.leases.scores().get(Some(peer(1))).and_then(|it| it.fault(bench.now));
-        assert_eq!(fault.map(|it| (it.steps, it.rest)), passes.then_some((1, limits::REST_MIN)));
+        assert_eq!(
+            fault.map(|it| (it.steps, it.quarantine)),
+            passes.then_some((1, limits::QUARANTINE_MIN))
+        );
     }
 }
 
@@ -106,7 +109,7 @@ fn a_failed_copy_does_not_end_its_original() {
 
 /// Worker 1 fails every thunk at once until it is repaired, and worker 2 needs a second for each.
 #[test]
-fn a_broken_worker_rests_fails_no_run_and_works_again_when_it_is_repaired() {
+fn a_broken_worker_is_quarantined_fails_no_run_and_works_again_when_it_is_repaired() {
     for seed in 0..20 {
         let (mut bench, mut random) = (Bench::new(), Random::new(seed));
         let (slots, are_tests) = (1 + random.below(4) as u32, seed % 2 == 0);

@@ -7,7 +7,7 @@ use super::verifier::{grant, public};
 use super::*;
 use crate::sched::lease::tuning::RIVALS;
 use crate::wire::offer::ResourceClass;
-use crate::wire::standing::Testimony;
+use crate::wire::reputation::Endorsement;
 
 const CROWD: u64 = limits::CROWD as u64;
 
@@ -85,9 +85,9 @@ fn a_round_asks_few_idle_volunteers_also_while_a_task_waits_that_they_cannot_see
     let mut bench = remembering(&[("runs", 100), ("private", 100), ("public", 100)], &[1000]);
     bench.leases.placement = Box::new(Turns(Arc::clone(&turns)));
     let proof = |number| (peer(number), (grant(number).cohort().unwrap(), limits::AUDITS_PROVEN));
-    let testimony =
-        Testimony { proven: volunteers.clone().map(proof).collect(), ..Testimony::default() };
-    bench.send(Input::Testimony(Box::new(testimony))).open(1, 1, 0).ready("runs");
+    let endorsement =
+        Endorsement { proven: volunteers.clone().map(proof).collect(), ..Endorsement::default() };
+    bench.send(Input::Endorsement(Box::new(endorsement))).open(1, 1, 0).ready("runs");
     let mut running = bench.pass(Span::from_s(1)).one();
     for number in volunteers {
         let window = Window { slots: 1, prefetch: 0 };

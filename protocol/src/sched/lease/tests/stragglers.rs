@@ -70,7 +70,7 @@ fn late_copies_runs_of_slow_machines_early_and_one_at_a_time() {
         // The second machine was measured to take two and a half times as long as others.
         bench.send(Input::Closed(StreamId(1))).open(2, 2, 0);
         for _ in 0..50 {
-            bench.leases.schedule.record.reputations.record_success(
+            bench.leases.schedule.record.reliability.record_success(
                 bench.now,
                 Some(peer(2)),
                 Span::from_s(10),

@@ -3,7 +3,7 @@
 use super::*;
 use crate::name::Digest;
 use crate::random::Random;
-use crate::sched::custody::OutputPolicy;
+use crate::sched::kept_outputs::OutputPolicy;
 use crate::wire::claim::Terms;
 
 const ROUND_TRIP: Span = Span::from_ms(50);
@@ -167,7 +167,7 @@ fn slow_outputs_get_a_copy_on_another_worker_unless_those_of_several_are_slow() 
     }
 }
 
-/// Runs equal thunks with two own slots and a worker whose leases spend `transfer` on the line.
+/// Runs equal thunks with two own slots and a worker whose leases spend `transfer` on the link.
 /// Returns the makespan.
 fn makespan(thunks: u64, run_time: Span, transfer: Option<Span>) -> Span {
     let mut bench = Bench::new();
@@ -215,7 +215,7 @@ fn makespan(thunks: u64, run_time: Span, transfer: Option<Span>) -> Span {
 
 /// The only loss is the time for which an idle slot waits before it takes over.
 #[test]
-fn a_slow_line_never_makes_a_build_slower_than_alone() {
+fn a_slow_link_never_makes_a_build_slower_than_alone() {
     let mut wins = 0;
     for seed in 0..200 {
         let mut random = Random::new(seed);

@@ -1,4 +1,4 @@
-//! Grounds on which a result is reused.
+//! Reasons for which a result is reused.
 //!
 //! System calls show the files of a command, but not its use of the clock and of generators of random numbers. Equal
 //! files are therefore not enough.
@@ -8,7 +8,7 @@ use thiserror::Error;
 /// Reason to know that a command has the same result whenever its inputs are the same.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
 #[non_exhaustive]
-pub enum Ground {
+pub enum ReuseReason {
     /// All its programs are in the table of repeatable tools, or in the settings.
     #[error("all its programs are repeatable tools")]
     Tools,
@@ -20,7 +20,7 @@ pub enum Ground {
     Declared,
 }
 
-impl Ground {
+impl ReuseReason {
     /// Returns its name in JSON.
     pub fn name(self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! The standing of this node: the validity of its certificate, and signs that another machine has its key.
+//! The validity of this node's certificate, and signs that another machine has its key.
 
 use super::{Annex, Book, Registry, SigningKey};
 use crate::limits;
@@ -6,7 +6,7 @@ use crate::wire::admission::PeerRegistry as _;
 
 /// Validity of a node's own certificate. Times are in seconds since 1970.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Standing {
+pub enum Validity {
     /// The node has not redeemed its ticket yet.
     Joining,
     /// The certificate is valid, and far from its expiry.
@@ -25,7 +25,7 @@ pub enum Standing {
     Revoked,
 }
 
-impl Standing {
+impl Validity {
     /// Returns true if other members accept the certificate.
     pub fn is_good(self) -> bool {
         matches!(self, Self::Valid | Self::Expiring(_))
@@ -60,23 +60,23 @@ impl Annex {
 
 impl<K: SigningKey> Registry<K> {
     /// Returns the validity of this node's certificate.
-    pub fn standing(&self, now_s: u64) -> Standing {
-        let Some(own) = self.certificate() else { return Standing::Joining };
+    pub fn validity(&self, now_s: u64) -> Validity {
+        let Some(own) = self.certificate() else { return Validity::Joining };
         let (grant, expires_s) = (&own.member.grant, own.expires_s());
         if self.has_signed_exclusion() {
-            Standing::Revoked
+            Validity::Revoked
         } else if self.annex.left_s.is_some_and(|left_s| grant.issued_s <= left_s) {
-            Standing::Left
+            Validity::Left
         } else if expires_s <= now_s {
-            Standing::Expired(expires_s)
+            Validity::Expired(expires_s)
         } else if !own.is_current(now_s) {
-            Standing::NotYetValid(grant.issued_s)
+            Validity::NotYetValid(grant.issued_s)
         } else if own.signer().is_some_and(|signer| self.is_revoked(signer)) {
-            Standing::Void
+            Validity::Void
         } else if own.is_expiring(now_s) {
-            Standing::Expiring(expires_s)
+            Validity::Expiring(expires_s)
         } else {
-            Standing::Valid
+            Validity::Valid
         }
     }
 }

@@ -1,6 +1,6 @@
-//! The standing of volunteers, as trusted members share it.
+//! The reputation of volunteers, as trusted members share it.
 //!
-//! A stream carries one [`Testimony`].
+//! A stream carries one [`Endorsement`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::thunk::Kind;
 
 /// The facts with which another member can use volunteers without a probation of its own.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct Testimony {
+pub struct Endorsement {
     /// Proven volunteers, with their tickets and their numbers of confirmed results.
     pub proven: BTreeMap<PeerId, (Cohort, u32)>,
     /// Kinds of thunks whose results volunteers have reproduced.
@@ -23,14 +23,15 @@ pub struct Testimony {
     pub breaches: BTreeMap<Cohort, u32>,
 }
 
-impl Message for Testimony {
-    const FORMAT: Format = Format { magic: *b"\x89MTESTY\x01", bytes_max: limits::TESTIMONY_BYTES };
+impl Message for Endorsement {
+    const FORMAT: Format =
+        Format { magic: *b"\x89MTESTY\x01", bytes_max: limits::ENDORSEMENT_BYTES };
 
     fn check(&self) -> Result<(), CodecError> {
         let longest = self.proven.len().max(self.kinds.len()).max(self.breaches.len());
-        match longest <= limits::TESTIMONY_ENTRIES {
+        match longest <= limits::ENDORSEMENT_ENTRIES {
             true => Ok(()),
-            false => Err(CodecError::Malformed("a testimony has too many entries".to_owned())),
+            false => Err(CodecError::Malformed("an endorsement has too many entries".to_owned())),
         }
     }
 }

@@ -1,12 +1,12 @@
-//! The line between the requester and one worker, as the times of leases show it.
+//! The link between the requester and one worker, as the times of leases show it.
 
 use super::tuning::{NEAR_PER_KIB, SLOW_PER_KIB};
 use crate::limits;
 use crate::time::Span;
 
-/// Measured costs of transfers. They include the time lost to other transfers on the same line.
+/// Measured costs of transfers. They include the time lost to other transfers on the same link.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Line {
+pub(super) struct NetworkLink {
     /// Shortest time that a lease and its receipt were on their way.
     round_trip: Option<Span>,
     up_per_kib: Option<Span>,
@@ -15,8 +15,8 @@ pub(super) struct Line {
     pub(super) is_relayed: bool,
 }
 
-impl Line {
-    /// A line of which nothing is known but that it is near.
+impl NetworkLink {
+    /// A link of which nothing is known but that it is near.
     pub(super) const NEAR: Self = Self {
         round_trip: None,
         up_per_kib: Some(NEAR_PER_KIB),

@@ -1,4 +1,4 @@
-//! Custody: a build's view of the outputs that workers keep, and that its own store lacks.
+//! A build's view of the outputs that workers keep, and that its own store lacks.
 //!
 //! Goals: a thunk that reads such an output starts without it; a demand is answered, and a thunk
 //! runs in the build's own process, only when their objects are in the store; everything that
@@ -51,7 +51,7 @@ struct Absent {
 
 /// The absent outputs of one build.
 #[derive(Debug, Default)]
-pub struct Custody {
+pub struct AbsentOutputs {
     absent: BTreeMap<ValueName, Absent>,
     /// Absent objects of each waiter; never empty.
     waiting: BTreeMap<Waiter, BTreeSet<ValueName>>,
@@ -59,7 +59,7 @@ pub struct Custody {
     losses: u32,
 }
 
-impl Custody {
+impl AbsentOutputs {
     /// Records outputs that a worker keeps.
     pub fn record_kept(&mut self, kept: KeptOutputs) {
         for (name, has_common_root) in kept {
@@ -84,9 +84,9 @@ impl Custody {
         self.lost.contains(&name)
     }
 
-    /// Returns true after [`limits::CUSTODY_LOSSES`] losses: the build should then fetch every output.
+    /// Returns true after [`limits::KEPT_OUTPUT_LOSSES`] losses: the build should then fetch every output.
     pub fn has_lost_often(&self) -> bool {
-        self.losses >= limits::CUSTODY_LOSSES
+        self.losses >= limits::KEPT_OUTPUT_LOSSES
     }
 
     /// Registers a waiter for those of the objects that are absent, and returns the ones to request.
@@ -170,7 +170,7 @@ mod tests {
     fn each_waiter_is_released_once_and_only_with_all_its_objects() {
         for seed in 0..300 {
             let mut random = Random::new(seed);
-            let mut custody = Custody::default();
+            let mut outputs = AbsentOutputs::default();
             let (mut absent, mut waiting) = (BTreeSet::new(), BTreeMap::new());
             for step in 0..100 {
                 let names: Vec<ValueName> = (0..=random.below(3))
@@ -179,31 +179,31 @@ mod tests {
                 match random.below(6) {
                     0 | 1 => {
                         absent.extend(names.iter().copied());
-                        custody.record_kept(names.iter().map(|name| (*name, false)).collect());
+                        outputs.record_kept(names.iter().map(|name| (*name, false)).collect());
                     }
                     2 | 3 => {
                         let waiter = Waiter::Demand(DemandId(step));
                         let needed: BTreeSet<_> =
                             names.iter().copied().filter(|name| absent.contains(name)).collect();
-                        assert_eq!(custody.wait(waiter, names).is_some(), !needed.is_empty());
+                        assert_eq!(outputs.wait(waiter, names).is_some(), !needed.is_empty());
                         waiting.extend((!needed.is_empty()).then_some((waiter, needed)));
                     }
                     4 => {
                         absent.retain(|name| !names.contains(name));
                         waiting.values_mut().for_each(|it| it.retain(|name| !names.contains(name)));
-                        for waiter in custody.record_arrival(&names) {
+                        for waiter in outputs.record_arrival(&names) {
                             assert_eq!(waiting.remove(&waiter), Some(BTreeSet::new()), "{seed}");
                         }
                     }
                     _ => {
-                        let (lost, failed) = custody.record_loss(&names);
+                        let (lost, failed) = outputs.record_loss(&names);
                         assert!(lost.iter().all(|name| absent.remove(name)), "{seed}");
                         for waiter in failed {
                             assert!(!waiting.remove(&waiter).unwrap().is_disjoint(&lost), "{seed}");
                         }
                     }
                 }
-                assert!(custody.absent().eq(absent.iter().copied()), "{seed}");
+                assert!(outputs.absent().eq(absent.iter().copied()), "{seed}");
                 assert!(
                     waiting.values().all(|it| !it.is_empty() && it.is_subset(&absent)),
                     "{seed}"

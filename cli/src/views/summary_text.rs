@@ -5,7 +5,7 @@
 //! up to 19 s slower than alone; `mesh explain` says why
 //! ```
 //!
-//! Scripts read another closing line, which each command prints where standard error is no terminal.
+//! Scripts read another summary line, which each command prints where standard error is no terminal.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,10 +33,10 @@ pub(crate) fn is_for_people() -> bool {
     io::stderr().is_terminal()
 }
 
-/// Returns the closing line and its notes. `for_scripts` is the line of the command where there is no terminal.
+/// Returns the summary line and its notes. `for_scripts` is the line of the command where there is no terminal.
 pub(crate) fn lines(summary: &Summary, code: Option<u8>, for_scripts: impl Display) -> Vec<String> {
     match is_for_people() {
-        true => Closing::new(summary, code).lines(),
+        true => SummaryText::new(summary, code).lines(),
         false => [for_scripts.to_string()].into_iter().chain(summary.notes()).collect(),
     }
 }
@@ -50,13 +50,13 @@ pub(crate) fn of_commands(summary: &Summary, code: Option<u8>) -> Vec<String> {
     )
 }
 
-pub(crate) struct Closing<'a> {
+pub(crate) struct SummaryText<'a> {
     summary: &'a Summary,
     has_succeeded: bool,
     names: Names,
 }
 
-impl<'a> Closing<'a> {
+impl<'a> SummaryText<'a> {
     /// Describes a session that has ended with this exit status.
     pub(crate) fn new(summary: &'a Summary, code: Option<u8>) -> Self {
         let needs_names = !summary.learned.is_empty() || !summary.delays().is_empty();
@@ -219,7 +219,7 @@ mod tests {
 
     fn shown(summary: &Summary, has_succeeded: bool) -> Vec<String> {
         let names = [(PeerId([1; 32]).to_string(), "lab".to_owned())].into();
-        Closing { summary, has_succeeded, names }.lines()
+        SummaryText { summary, has_succeeded, names }.lines()
     }
 
     #[test]

@@ -1,10 +1,10 @@
-//! Tests of the custody of outputs alone, without leases.
+//! Tests of kept outputs alone, without leases.
 
 use super::verifier::volunteer;
 use super::*;
 use crate::random::Random;
-use crate::sched::custody::OutputPolicy;
-use crate::sched::lease::outputs::OutputCustody;
+use crate::sched::kept_outputs::OutputPolicy;
+use crate::sched::lease::outputs::OutputHolders;
 
 /// Returns a task, and a result whose worker keeps the only output.
 fn kept_result(name: ValueName, outputs: OutputPolicy) -> (Task, SignedReduction, KeptOutputs) {
@@ -16,8 +16,8 @@ fn kept_result(name: ValueName, outputs: OutputPolicy) -> (Task, SignedReduction
 
 #[test]
 fn only_a_trusted_keeper_keeps_outputs_and_only_on_request() {
-    let mut custody = OutputCustody::default();
-    custody.add_keeper(peer(1));
+    let mut kept_outputs = OutputHolders::default();
+    kept_outputs.add_keeper(peer(1));
     for (claimant, policy, keeps) in [
         (worker(1), OutputPolicy::Keep, true),
         (worker(1), OutputPolicy::Fetch, false),
@@ -25,31 +25,31 @@ fn only_a_trusted_keeper_keeps_outputs_and_only_on_request() {
         (volunteer(1), OutputPolicy::Keep, false),
     ] {
         let (task, signed, kept) = kept_result(ValueName::of(b"object"), policy);
-        assert_eq!(custody.terms(LeaseId(0), &task, &claimant).is_some(), keeps);
-        let accepted = custody.accept_kept(&task, &claimant, (&signed.reduction, &kept), true);
+        assert_eq!(kept_outputs.terms(LeaseId(0), &task, &claimant).is_some(), keeps);
+        let accepted = kept_outputs.accept_kept(&task, &claimant, (&signed.reduction, &kept), true);
         assert_eq!(accepted.len(), usize::from(keeps));
     }
 }
 
 #[test]
 fn a_worker_that_loses_an_output_keeps_no_more() {
-    let mut custody = OutputCustody::default();
+    let mut kept_outputs = OutputHolders::default();
     let mut effects = Vec::new();
     let name = ValueName::of(b"object");
     let (task, signed, kept) = kept_result(name, OutputPolicy::Copy);
-    custody.add_keeper(peer(1));
-    custody.record_outputs(Time::ZERO, &task, Some(peer(1)), (&signed, &kept), &mut effects);
+    kept_outputs.add_keeper(peer(1));
+    kept_outputs.record_outputs(Time::ZERO, &task, Some(peer(1)), (&signed, &kept), &mut effects);
     let Some(Effect::Copy(copy)) = effects.pop() else { panic!("no copy") };
-    assert_eq!(custody.on_copied(&copy, &[name].into(), &mut effects), 0);
+    assert_eq!(kept_outputs.on_copied(&copy, &[name].into(), &mut effects), 0);
     assert_eq!(effects, [Effect::Kept(task.name, kept), Effect::Lost(vec![name])]);
-    assert!(custody.keepers().is_empty());
+    assert!(kept_outputs.keepers().is_empty());
 }
 
 #[test]
 fn each_kept_output_arrives_or_is_lost_exactly_once() {
     for seed in 0..20 {
         let mut random = Random::new(seed);
-        let mut custody = OutputCustody::default();
+        let mut kept_outputs = OutputHolders::default();
         let mut absent = BTreeSet::new();
         let mut copies = Vec::new();
         for step in 0..300_u32 {
@@ -57,19 +57,24 @@ fn each_kept_output_arrives_or_is_lost_exactly_once() {
             let holder = peer(random.below(3));
             // The last steps only end copies and disconnect workers.
             match random.below(if step < 150 { 5 } else { 2 }) {
-                0 => custody.on_left(holder, &mut effects),
+                0 => kept_outputs.on_left(holder, &mut effects),
                 1 => {
                     if let Some(copy) = copies.pop() {
                         let missing =
                             absent.iter().copied().filter(|_| random.permille(200)).collect();
-                        custody.on_copied(&copy, &missing, &mut effects);
+                        kept_outputs.on_copied(&copy, &missing, &mut effects);
                     }
                 }
-                2 => custody.copy(Time::ZERO, absent.iter().copied().take(3), None, &mut effects),
+                2 => kept_outputs.copy(
+                    Time::ZERO,
+                    absent.iter().copied().take(3),
+                    None,
+                    &mut effects,
+                ),
                 _ => {
                     let name = ValueName::of(&step.to_le_bytes());
                     let (task, signed, kept) = kept_result(name, OutputPolicy::Keep);
-                    custody.record_outputs(
+                    kept_outputs.record_outputs(
                         Time::ZERO,
                         &task,
                         Some(holder),
@@ -88,9 +93,9 @@ fn each_kept_output_arrives_or_is_lost_exactly_once() {
                     other => panic!("{other:?}"),
                 }
             }
-            let known = custody.absent_among(absent.iter().copied());
+            let known = kept_outputs.absent_among(absent.iter().copied());
             assert_eq!(BTreeSet::from_iter(known.into_values().flatten()), absent, "seed {seed}");
-            custody.check_invariants();
+            kept_outputs.check_invariants();
         }
         assert!(absent.is_empty(), "seed {seed}");
     }

@@ -1,7 +1,7 @@
-//! Decides whether a result has a [`Ground`].
+//! Decides whether a result has a [`ReuseReason`].
 
 use crate::model::fact::{Fact, Facts};
-use crate::model::ground::Ground;
+use crate::model::reuse_reason::ReuseReason;
 use crate::model::uncacheable::Uncacheable;
 use crate::programs::table;
 
@@ -15,17 +15,17 @@ pub(crate) struct Declarations<'a> {
 }
 
 impl Declarations<'_> {
-    /// Returns the ground on which this call may reuse a run with these facts, or the reason why it has none.
-    pub(crate) fn ground(self, facts: &Facts) -> Result<Ground, Uncacheable> {
+    /// Returns the reason for which this call may reuse a run with these facts, or the reason why it has none.
+    pub(crate) fn reason(self, facts: &Facts) -> Result<ReuseReason, Uncacheable> {
         let ran = facts.iter().filter_map(|fact| match fact {
             Fact::Ran(file) => Some(file.as_path()),
             _ => None,
         });
         let unknown = table::unknown_among(ran, self.programs);
         match unknown.is_empty() && facts.contains(&Fact::Steady) {
-            true if facts.contains(&Fact::Probed) => Ok(Ground::Observed),
-            true => Ok(Ground::Tools),
-            false if self.has_command => Ok(Ground::Declared),
+            true if facts.contains(&Fact::Probed) => Ok(ReuseReason::Observed),
+            true => Ok(ReuseReason::Tools),
+            false if self.has_command => Ok(ReuseReason::Declared),
             false => Err(Uncacheable::Undeclared(unknown)),
         }
     }
@@ -37,19 +37,19 @@ mod tests {
 
     #[test]
     fn only_known_programs_of_a_steady_run_need_no_declaration() {
-        let ground = |facts: &[Fact], has_command| {
+        let reason = |facts: &[Fact], has_command| {
             let facts = facts.iter().cloned().collect();
-            Declarations { has_command, programs: &["render".to_owned()] }.ground(&facts)
+            Declarations { has_command, programs: &["render".to_owned()] }.reason(&facts)
         };
         let [sort, render, other] =
             ["/usr/bin/sort", "/p/render", "/p/other"].map(|it| Fact::Ran(it.into()));
-        assert_eq!(ground(&[sort.clone(), render, Fact::Steady], false), Ok(Ground::Tools));
-        assert_eq!(ground(&[Fact::Probed, Fact::Steady], false), Ok(Ground::Observed));
+        assert_eq!(reason(&[sort.clone(), render, Fact::Steady], false), Ok(ReuseReason::Tools));
+        assert_eq!(reason(&[Fact::Probed, Fact::Steady], false), Ok(ReuseReason::Observed));
         // An earlier declaration does not speak for this call.
         let declared = [other, Fact::Steady, Fact::Declared];
-        assert_eq!(ground(&declared, false), Err(Uncacheable::Undeclared(vec!["other".into()])));
-        assert_eq!(ground(&declared, true), Ok(Ground::Declared));
+        assert_eq!(reason(&declared, false), Err(Uncacheable::Undeclared(vec!["other".into()])));
+        assert_eq!(reason(&declared, true), Ok(ReuseReason::Declared));
         // As release 0.4.0 has stored it.
-        assert!(ground(&[sort], false).is_err());
+        assert!(reason(&[sort], false).is_err());
     }
 }
