@@ -26,6 +26,7 @@ use mesh_watch::process::state::{ResourceLimits, has_ended};
 
 use super::local_calls::cause_of;
 use super::notes::TeamFiles;
+use super::owners::note_copied_secret;
 use super::pipelining::{Library, notices_of, without_notice};
 use super::saving::this_thread;
 use super::{ExecutionMode, Pass, Reduced, stdin};
@@ -131,7 +132,7 @@ impl Answerer<'_> {
         };
         let planned = plan(&call);
         if let Err(Refusal::Local(reason)) = &planned {
-            self.pass.note_copied_secret(reason);
+            note_copied_secret(&self.pass.context.store, reason);
         }
         if matches!(planned, Err(Refusal::Local(LocalReason::StandardInput)))
             && let Some(text) = stdin::peek(&streams[0], self.pass.input)

@@ -9,11 +9,21 @@ use mesh_protocol::disclosure::Withheld;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::thunk::Thunk;
 use mesh_recorder::flows::mark_unwatched;
+use mesh_store::Store;
 use mesh_store::privacy::{Inquiry, Owners};
 use mesh_watch::Pid;
 use parking_lot::Mutex;
 
 use super::Pass;
+
+/// Remembers that a file has a secret, which a later build may not have among its variables.
+pub(super) fn note_copied_secret(store: &Store, reason: &LocalReason) {
+    if let LocalReason::Withheld(Withheld::Copied { place, name }) = reason
+        && Path::new(place).is_absolute()
+    {
+        store.privacy().inquiry().mark(place.as_ref(), &Owners::of_variable(name));
+    }
+}
 
 impl Pass {
     /// Records the owners of a step and its outputs, before either exists.
@@ -41,15 +51,6 @@ impl Pass {
         files.1.lock().iter().for_each(|file| _ = owners.add(&inquiry.of_path(file)));
         let owners = mark_unwatched(&mut inquiry, &call.working_directory, &call.arguments, owners);
         self.context.flows.lock().receive(pid, &owners);
-    }
-
-    /// Remembers that a file has a secret, which a later build may not have among its variables.
-    pub(super) fn note_copied_secret(&self, reason: &LocalReason) {
-        if let LocalReason::Withheld(Withheld::Copied { place, name }) = reason
-            && Path::new(place).is_absolute()
-        {
-            self.context.store.privacy().inquiry().mark(place.as_ref(), &Owners::of_variable(name));
-        }
     }
 
     /// Returns the owners of what a call has besides the inputs of its thunk.

@@ -325,8 +325,7 @@ assert list(mesh.map(neighbour.reveal, [1])) == ['canary-in-a-module']";
 #[test]
 fn a_member_serves_a_volunteer_no_other_protocol() {
     let members = TestMesh::on_loopback(1);
-    let closed =
-        ["cache/1", "submissions/1", "queries/1", "variables/1", "relay/1", "activity/1"];
+    let closed = ["cache/1", "submissions/1", "queries/1", "variables/1", "relay/1", "activity/1"];
     Runtime::new().unwrap().block_on(async {
         for (roles, has_gossip) in [(Roles::MEMBER, true), (Roles::VOLUNTEER, false)] {
             let victim = Knowledge::of(&members).with_roles(roles);
