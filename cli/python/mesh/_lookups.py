@@ -66,6 +66,8 @@ class Log:
     def __init__(self, file: int) -> None:
         os.set_inheritable(file, False)
         self.file = file
+        #: Size of the log when the call ended.
+        self.end: int | None = None
         self.programs = os.environ["PATH"].split(":")
         defaults = [f"{top}/{it}" for top in ("/lib", "/usr/lib") for it in _names_in(top) if "-linux-" in it]
         libraries = [*os.environ["LD_LIBRARY_PATH"].split(":"), *defaults, "/lib", "/lib64", "/usr/lib", "/usr/lib64"]
@@ -80,12 +82,22 @@ class Log:
     def clear(self) -> None:
         """Drops the records so far."""
         os.ftruncate(self.file, 0)
+        self.end = None
+
+    def note_end(self) -> None:
+        """Notes that the remaining processes are about to be killed, which interrupts their lookups harmlessly."""
+        self.end = self._size()
+
+    def _size(self) -> int:
+        # The engine notices an interrupted call by the next one.
+        os.access("/", os.F_OK)
+        return os.fstat(self.file).st_size
 
     def read(self) -> Records:
         """Returns the records, except for the steps of searches that succeed in another directory."""
-        # The engine notices an interrupted call by the next one.
-        os.access("/", os.F_OK)
-        content = os.fsdecode(os.pread(self.file, os.fstat(self.file).st_size, 0))
+        written = os.pread(self.file, self._size(), 0)
+        late = written[self.end :].split(b"\0")[:-1] if self.end is not None else []
+        content = os.fsdecode(written[: self.end] + b"".join(it + b"\0" for it in late if it != UNKNOWN.encode()))
         records, searched = [], set()
         for record in content.split("\0")[:-1]:
             kind, path = record[0], os.path.normpath(record[1:])

@@ -427,6 +427,8 @@ def main() -> None:
         if log:
             log.clear()
         status = streams.fork(lambda: call(item, seeds_shared))
+        if log:
+            log.note_end()
         # First ends processes that could still print.
         end_others(shares_processes)
         *printed, content = streams.take()

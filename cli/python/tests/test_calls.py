@@ -581,3 +581,14 @@ def test_a_wrong_program_is_named(monkeypatch, tmp_path):
     monkeypatch.setattr("mesh._program._scripts", lambda: str(tmp_path))
     with pytest.raises(mesh.Error, match="not in PATH"):
         list(mesh.map(str, [1]))
+
+
+def abandon(_):
+    """Leaves a program that looks for files all the time, and returns whether the call has run as a thunk."""
+    subprocess.Popen(["sh", "-c", "echo; while :; do [ -e /tmp ]; done"], stdout=subprocess.PIPE).stdout.readline()
+    return os.path.isdir("/mesh/out")
+
+
+def test_the_end_of_an_abandoned_program_does_not_repeat_its_call(monkeypatch):
+    monkeypatch.setattr("mesh._needs.Needs.has_any", lambda *_: False)
+    assert all(mesh.map(abandon, range(60), programs=["sh"], cache=False))
