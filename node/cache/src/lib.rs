@@ -106,7 +106,7 @@ pub struct CopyCounts {
     pub alone: Option<usize>,
 }
 
-/// What the tasks of the cache share.
+/// State that the tasks of the cache share.
 struct State {
     own: PeerId,
     store: Store,

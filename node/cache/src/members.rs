@@ -1,4 +1,4 @@
-//! What the cache needs to know about the members and about the work of its node.
+//! The cache's information about the members and about the work of its node.
 
 use libp2p::futures::future::BoxFuture;
 use mesh_node_net::swarm::{MemberInfo, SwarmHandle};

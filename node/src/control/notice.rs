@@ -1,4 +1,4 @@
-//! What a node reports to the command that has started it.
+//! Notices of a node for the command that has started it.
 
 use std::io;
 use std::path::PathBuf;

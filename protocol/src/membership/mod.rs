@@ -97,7 +97,7 @@ pub enum Denied {
     Codec(#[from] CodecError),
 }
 
-/// What a node knows about its mesh: the members, and the statements that end memberships. It has no key, and signs nothing.
+/// A node's record of its mesh: the members, and the statements that end memberships. It has no key, and signs nothing.
 #[derive(Clone, Debug)]
 pub struct Book {
     own: PeerId,

@@ -1,4 +1,4 @@
-//! What the keepers of a job tell each other about themselves. [`crate::sched::failover`] has the rules.
+//! Messages of the keepers of a job about themselves. [`crate::sched::failover`] has the rules.
 
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::name::{Digest, ThunkName};
 
-/// What a member provides. Reductions sort first, and so are published first, because they save runs.
+/// A thing that a member provides. Reductions sort first, and so are published first, because they save runs.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum RecordKey {
     /// The reduction of a thunk, with its outputs.

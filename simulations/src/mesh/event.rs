@@ -96,7 +96,7 @@ pub(super) struct PendingReceipt {
     pub(super) lease: LeaseId,
     pub(super) task: TaskId,
     pub(super) outputs: Outputs,
-    /// Whether to check the result once its outputs have arrived.
+    /// True if the result is checked once its outputs have arrived.
     pub(super) is_checked: bool,
     /// Time at which the lease was granted.
     pub(super) granted: SimTime,

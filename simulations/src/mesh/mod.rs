@@ -114,7 +114,7 @@ struct MeshSim<'a> {
     thunks: Vec<Option<Arc<Thunk>>>,
     job_done_at: Vec<SimTime>,
     offers: Offers,
-    /// Whether the placement policy uses updated levels.
+    /// True if the placement policy uses updated levels.
     follows_levels: bool,
     liars: LiarTracker,
     checks: Checks,

@@ -1,4 +1,4 @@
-//! What a running network reports about its members and itself.
+//! Reports of a running network about its members and itself.
 
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
