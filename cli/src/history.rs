@@ -19,7 +19,7 @@ use mesh_supervisor::FinishedStep;
 use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
-use crate::record::summary::{LocalCall, Summary, WatchedCall};
+use crate::journal::summary::{LocalCall, Summary, WatchedCall};
 use crate::{environment, home, json};
 
 const DIRECTORY: &str = "history";

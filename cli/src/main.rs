@@ -22,12 +22,12 @@ mod exit;
 mod hints;
 mod history;
 mod home;
+mod journal;
 mod json;
 mod logging;
 mod node;
 mod output;
 mod programs;
-mod record;
 mod stderr;
 mod store;
 mod text;
@@ -38,15 +38,16 @@ mod views;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
+use mesh_runner::Stage;
+use mesh_store::privacy;
+use rustix::process::{Signal, set_parent_process_death_signal};
+
 use args::{
     Args, Command, ConfigCommand, ServiceCommand, StoreCommand, ThunkCommand, ToolchainCommand,
     spelling,
 };
 use commands::submissions;
 use error::CliError;
-use mesh_runner::Stage;
-use mesh_store::privacy;
-use rustix::process::{Signal, set_parent_process_death_signal};
 use store::with_store;
 
 fn main() -> std::process::ExitCode {

@@ -30,6 +30,7 @@ pub mod metrics;
 pub mod node;
 pub mod owner;
 mod speed;
+mod status;
 mod store_renewal;
 pub mod submissions;
 mod watchers;

@@ -19,12 +19,13 @@
 //! | layers | content |
 //! |---|---|
 //! | `model` | observations, facts, changes and reasons |
-//! | `formats`, `os` | codecs of released formats; processes, descriptors and paths |
+//! | `formats`, `os` | stored formats, and the messages of test drivers; processes, descriptors and paths |
 //! | `programs` | profiles of programs, and heuristics |
 //! | `observe` | the run of a command, and its trace |
 //! | `replay`, `trust` | the memo, and the repetition of results; the files that other members may read and change |
 //! | `remote`, `team` | commands on other members; results of other members |
-//! | `recorder`, `released` | the [`Recorder`], which joins them; adapters for released items |
+//! | `workspace` | the results of actions |
+//! | `recorder` | the [`Recorder`], which joins them |
 
 mod formats;
 mod model;
@@ -36,6 +37,7 @@ mod remote;
 mod replay;
 pub mod team;
 mod trust;
+mod workspace;
 
 pub use formats::marks::SECTION_MARK;
 pub use mesh_store::{BuildError, ErrorKind};
@@ -51,6 +53,7 @@ pub use model::nondeterminism::{Code, Nondeterminism};
 pub use model::only_here::OnlyHere;
 pub use model::reuse_reason::ReuseReason;
 pub use model::system::is_time_zone;
+pub use model::text::Text;
 pub use model::uncacheable::{SandboxLimit, Uncacheable};
 pub use model::unshared::{Difference, Refusal, Unshareable, Unshared};
 pub use observe::options::{ItemStreams, RecordOptions, Role};
@@ -70,11 +73,12 @@ pub use remote::layout::{REPORT_TAG, command_of, occurrence_of};
 pub use remote::plan::RemotePlanner;
 pub use remote::prediction::Prediction;
 pub use remote::summary::summarize;
+pub use replay::check::ChangedInput;
 pub use replay::end::RecordedEnd;
-pub use replay::inputs::{ChangedInput, InputChecker, Inputs, SectionInputs, Traces};
+pub use replay::inputs::{InputChecker, Inputs, Traces};
 pub use replay::key::Keys;
 pub use replay::maker::{Assessment, Maker, Source};
 pub use replay::outlines::Outlines;
 pub use replay::variables::{ChangedVariables, VariableFingerprints};
-pub use trust::chosen_names::chosen_names;
 pub use trust::private_files;
+pub use workspace::Workspace;

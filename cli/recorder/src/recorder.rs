@@ -8,7 +8,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
@@ -21,7 +21,6 @@ use tempfile::SpooledTempFile;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::formats::report::Report;
 use crate::model::command::RecordedCommand;
 use crate::model::fact::Fact;
 use crate::model::footprint::{Footprint, Use};
@@ -29,6 +28,7 @@ use crate::model::manifest::Manifest;
 use crate::model::nondeterminism::Nondeterminism;
 use crate::model::observation::Observation;
 use crate::model::only_here::OnlyHere;
+use crate::model::report::Report;
 use crate::model::uncacheable::Uncacheable;
 use crate::model::unshared::{Unshareable, Unshared};
 use crate::observe::changes::collect_changes;
@@ -56,6 +56,7 @@ use crate::team::exchange::Exchange;
 use crate::team::results::Team;
 use crate::trust::changes::check_changes;
 use crate::trust::sharing::Sharing;
+use crate::workspace::Workspace;
 
 /// Maximum number of open files from the caller whose use can be watched.
 const FOREIGN_MAX: usize = 100;
@@ -75,6 +76,8 @@ pub struct Recorder {
     is_stopped: Arc<watch::Sender<bool>>,
     host: Option<Arc<dyn Host>>,
     team: Option<Arc<Team>>,
+    /// Set if its commands are actions.
+    workspace: Option<Arc<Workspace>>,
     /// The results that commands have had until their user made them run again, by their keys.
     replaced: Arc<Mutex<BTreeMap<Digest, Manifest>>>,
 }
@@ -111,6 +114,7 @@ impl Recorder {
             is_stopped: Arc::default(),
             host: None,
             team: None,
+            workspace: None,
             replaced: Arc::default(),
         }
     }
@@ -118,6 +122,20 @@ impl Recorder {
     /// Returns a recorder that shares results through `exchange`, if the rule has a team and allows it.
     pub fn sharing(self, rule: &Arc<Rule>, exchange: Box<dyn Exchange>) -> Self {
         Self { team: Team::of(&self.store, rule, exchange).map(Arc::new), ..self }
+    }
+
+    /// Returns a recorder for the actions of a workspace.
+    pub fn for_actions(self, workspace: Arc<Workspace>) -> Self {
+        Self { workspace: Some(workspace), ..self }
+    }
+
+    /// Stores the thunk of a command, if that is an action.
+    pub fn plan_action(
+        &self,
+        command: &RecordedCommand,
+    ) -> Option<Result<RemoteCommand, OnlyHere>> {
+        let (workspace, action) = self.workspace.as_ref().zip(command.action.as_ref())?;
+        Some(workspace.planner().and_then(|it| it.plan(action, command)))
     }
 
     /// Returns the team with which it shares results.
@@ -286,7 +304,7 @@ impl Recorder {
         }
         end.output = (is_many && self.host.is_none())
             .then(|| output.map(|stream| stream.unwrap_or_default().0));
-        Ok(end.with_texts())
+        Ok(end)
     }
 
     /// Returns the paths that a command, which is one of many, used when it last ran.
@@ -375,7 +393,7 @@ impl Recorder {
     /// Removes the results of a command that a member has withdrawn, or that may be those of a revoked one.
     fn follow_withdrawal(&self, lookup: &Lookup<'_>) -> Result<(), BuildError> {
         self.manifests.follow_trust(&self.store, lookup.keys.whole, || self.trust())?;
-        let at_s = lookup.shared().map_or(Ok(None), SharedCommand::withdrawn_at)?;
+        let at_s = lookup.shared().map_or(Ok(None), |it| it.key.withdrawn_at())?;
         self.manifests.follow_withdrawal(&self.store, lookup.keys.whole, at_s)
     }
 
@@ -384,7 +402,7 @@ impl Recorder {
         let old = self.replaced.lock().remove(&lookup.keys.whole);
         if old.is_some_and(|old| new.is_none_or(|it| !it.agrees_with(&old))) {
             self.manifests.forget(&self.store, lookup.keys.whole)?;
-            lookup.shared().map_or(Ok(()), SharedCommand::withdraw)?;
+            lookup.shared().map_or(Ok(()), |it| it.key.withdraw())?;
             self.follow_withdrawal(lookup)?;
         }
         Ok(())
@@ -402,7 +420,7 @@ impl Recorder {
         end: &mut RecordedEnd,
     ) -> Result<Manifest, Uncacheable> {
         // The command has done its work, whatever happens to the store.
-        let failed = |error: BuildError| Uncacheable::Failed(error.to_string());
+        let failed = |error: BuildError| Uncacheable::Failed(error.to_string().into());
         trace.end();
         trace.files.require_cacheable()?;
         let [Some(stdout), Some(stderr)] = output else { return Err(why_not_kept()) };
@@ -478,7 +496,7 @@ impl Recorder {
         manifest: &Manifest,
         source: Source,
     ) -> Result<(), BuildError> {
-        let shared = lookup.shared().map(|it| it.name);
+        let shared = lookup.shared().map(|it| it.key.name);
         Maker::note(&self.store, lookup.command, lookup.keys.whole, shared, manifest, source)
     }
 
@@ -487,13 +505,8 @@ impl Recorder {
         Maker::of(&self.store, file)
     }
 
-    /// Compares the results of the command that has made a file.
-    pub fn assessment(&self, maker: &Maker, file: &Path) -> Assessment {
-        self.assessment_with(maker, file, &[])
-    }
-
-    /// Does the same for a user who has named further repeatable programs.
-    pub fn assessment_with(&self, maker: &Maker, file: &Path, repeatable: &[String]) -> Assessment {
+    /// Compares the results of the command that has made a file, for a user who has named these repeatable programs.
+    pub fn assessment(&self, maker: &Maker, file: &Path, repeatable: &[String]) -> Assessment {
         maker.assessment(&self.store, &self.manifests, file, repeatable)
     }
 
@@ -558,10 +571,15 @@ impl Recorder {
     /// if the command would have done something else on this machine.
     pub fn adopt(
         &self,
-        command: &RemoteCommand,
+        command: &mut RemoteCommand,
         result: &RemoteResult,
         is_reused: bool,
     ) -> Result<Result<RecordedEnd, OnlyHere>, BuildError> {
+        if let Some((workspace, action)) =
+            self.workspace.as_ref().zip(command.source.0.action.clone())
+        {
+            return Ok(workspace.adopt(&action, command, result));
+        }
         let streams = result.streams.map(|name| name.digest());
         if streams.iter().any(|stream| stream.length > limits::STREAM_BYTES) {
             return Ok(Err(Uncacheable::LongOutput.into()));
@@ -575,15 +593,13 @@ impl Recorder {
             Err(reason) => return Ok(Err(reason)),
         };
         let output = Some(self.output(streams)?);
-        let remote_time = Duration::from_millis(report.time_ms.into());
+        let remote_time = report.usage.wall_time.into();
         let usage = report.usage;
         let (source, options) = &command.source;
         if options.is_test() {
             let sections = Inputs::of_sections(&self.store, &report.observed, &report.sections)?;
             let end = RecordedEnd::of(ExitStatus::from_raw(report.status));
-            return Ok(
-                Ok(RecordedEnd { output, sections, remote_time, usage, ..end }.with_texts()),
-            );
+            return Ok(Ok(RecordedEnd { output, sections, remote_time, usage, ..end }));
         }
         let mut manifest =
             Manifest::new(&self.store, report.observed, report.changes, streams, (None, 0), usage)?;
@@ -613,7 +629,7 @@ impl Recorder {
             self.keep(&lookup, &mut manifest, section.nondeterminism, &mut end)?;
             Manifests::add_thunk(&self.store, command.keys.whole, command.name)?;
         }
-        Ok(Ok(end.with_texts()))
+        Ok(Ok(end))
     }
 
     /// Returns stored output in the form of that of a run.

@@ -1,4 +1,4 @@
-//! A watched command as [`Work`]: it is attempted at each place that it gets, until it has ended.
+//! A command, a shard of tests or an action as [`Work`]: it is attempted at each place that it gets, until it has ended.
 
 use std::time::{Duration, SystemTime};
 
@@ -119,10 +119,7 @@ impl<C: Caller> Work for Command<C> {
             Attempts { command, options, recorder, end: None, place, started, time, turn };
         async move {
             while attempts.end.is_none()
-                && let Some(place) = attempts
-                    .turn
-                    .place(|| crate::session::reporter::texts(&attempts.command.words))
-                    .await
+                && let Some(place) = attempts.turn.place(|| attempts.command.label()).await
             {
                 (attempts.place, attempts.started) = (place, SystemTime::now());
                 attempts = caller.attempt(place, attempts).await?;

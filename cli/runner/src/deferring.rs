@@ -125,7 +125,7 @@ impl<T: Send + 'static> Runner<T> {
             {
                 Err(OnlyHere::OtherCommand)
             }
-            Ok(planned) => self.recorder.adopt(&planned, &result, false)?,
+            Ok(mut planned) => self.recorder.adopt(&mut planned, &result, false)?,
             Err(reason) => Err(reason),
         };
         let end = match adopted {
@@ -136,7 +136,7 @@ impl<T: Send + 'static> Runner<T> {
             }
         };
         let time = end.remote_time;
-        self.session.reporter.ended(None, &task.command, (&end, Some(MEMBER)), time);
+        self.session.reporter.ended(None, task.command.label(), (&end, Some(MEMBER)), time);
         let (started, member) = (SystemTime::now(), Some(MEMBER.to_owned()));
         Ok(Ok(Finished { task, started, time, end: Ok(end), member }))
     }

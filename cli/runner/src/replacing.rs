@@ -55,9 +55,9 @@ impl Reruns {
             withdraw(&self.home, &self.store, &[run])?;
         }
         // Other members must not learn the name of a private step.
-        if new.or(old).is_some_and(|it| self.store.steps().readers_of(&it).is_some()) {
+        if let Some(cleared) = new.or(old).and_then(|it| self.store.steps().readers_of(&it)) {
             // Without a node, nobody can be asked.
-            let _ = ask(&self.home, &Request::WithdrawOtherResults(thunk));
+            let _ = ask(&self.home, &Request::WithdrawOtherResults(cleared.with(thunk)));
         }
         Ok(())
     }

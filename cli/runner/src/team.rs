@@ -10,6 +10,7 @@ use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::wire::copies::RunMark;
 use mesh_recorder::Recorder;
 use mesh_recorder::team::{Exchange, Published};
+use mesh_store::privacy::Cleared;
 use mesh_store::{Store, StoreError};
 
 /// Returns a recorder that shares results with the team, if the rule allows it.
@@ -23,7 +24,7 @@ pub fn recorder(store: &Store, home: &Path, rule: &Arc<Rule>) -> Recorder {
 pub(crate) struct ThroughNode(pub(crate) PathBuf, pub(crate) Arc<Rule>);
 
 impl Exchange for ThroughNode {
-    fn find(&self, name: ThunkName) -> Vec<Published> {
+    fn find(&self, name: Cleared<ThunkName>) -> Vec<Published> {
         let audience = &self.1.audience;
         let Ok(Some(Reply::Results(all))) =
             ask(&self.0, &Request::FindResults(name, audience.readers()))
@@ -49,14 +50,14 @@ impl Exchange for ThroughNode {
         withdraw(&self.0, store, marks).map(drop)
     }
 
-    fn announce(&self, store: &Store, name: ThunkName) {
+    fn announce(&self, store: &Store, name: Cleared<ThunkName>) {
         let readers = self.1.audience.readers();
         if !matches!(
             ask(&self.0, &Request::ShareResults(name, readers.clone())),
             Ok(Some(Reply::Done))
         ) {
             // Without this note, the next node only answers for them, and sends no copies.
-            let _ = store.copies().note_unattested(name, &readers);
+            let _ = store.copies().note_unattested(*name, &readers);
         }
     }
 }

@@ -169,7 +169,7 @@ fn forget_results(store: &Store, made: Made, meant: &str) -> Result<(), CliError
         }
     }
     // Its hash would let others guess a private file.
-    let contents = contents.into_iter().filter(|it| store.privacy().may_announce(*it));
+    let contents = contents.into_iter().filter(|it| store.privacy().check_object(*it).is_some());
     withdraw(store, &Vec::from_iter(marks.into_iter().chain(contents.map(RunMark::named))))?;
     aliases.into_iter().try_for_each(|thunk| store.forget(thunk))?;
     let mut count = forget_with_users(store, names)?;

@@ -1,8 +1,8 @@
 //! `mesh invite`
 
 use std::io::{self, IsTerminal as _};
-use std::time::{Duration, UNIX_EPOCH};
 
+use jiff::Timestamp;
 use mesh_node::control::Request;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Roles, Ticket};
@@ -13,9 +13,6 @@ use crate::node::{no_node_error, query, unexpected_reply};
 use crate::output::print_line;
 use crate::text::{counted, time_until};
 use crate::{exit, stderr};
-
-/// End of the year 9999, in seconds since 1970.
-const LAST_DATE_S: u64 = 253_402_300_799;
 
 pub(crate) fn run(args: &InviteArgs) -> Result<(), CliError> {
     let ticket = ticket(args)?;
@@ -33,9 +30,9 @@ pub(crate) fn run(args: &InviteArgs) -> Result<(), CliError> {
     };
     stderr::note!(
         "the ticket admits {admitted} until {} ({}); {advice}",
-        httpdate::fmt_http_date(
-            UNIX_EPOCH + Duration::from_secs(ticket.expires_s.min(LAST_DATE_S))
-        ),
+        Timestamp::from_second(ticket.expires_s.cast_signed())
+            .unwrap_or(Timestamp::MAX)
+            .strftime("%a, %d %b %Y %T GMT"),
         time_until(ticket.expires_s.saturating_add(59))
     );
     Ok(())

@@ -35,7 +35,7 @@ pub(crate) fn run(store: &Store, args: &PutArgs) -> Result<(), CliError> {
         };
         let owners = inquiry.restricted(owners);
         store.privacy().mark_object(name.digest(), &owners);
-        names.extend(store.privacy().may_announce(name.digest()).then(|| name.digest()));
+        names.extend(store.privacy().check_object(name.digest()).map(|it| *it));
         if args.pin {
             store.pin(name.digest(), &path.to_string_lossy())?;
         }
@@ -47,13 +47,14 @@ pub(crate) fn run(store: &Store, args: &PutArgs) -> Result<(), CliError> {
     store.note_puts(&names)?;
     // Objects must be durable before other members learn of them.
     store.flush()?;
-    notify_node(&names);
+    notify_node(store, &names);
     put
 }
 
 /// Notifies the node, so that other members find the objects at once. If this fails, the node publishes them
 /// when it starts next.
-pub(super) fn notify_node(names: &[Digest]) {
+pub(super) fn notify_node(store: &Store, names: &[Digest]) {
+    let names = Vec::from_iter(names.iter().filter_map(|it| store.privacy().check_object(*it)));
     for some in names.chunks(limits::STORED_NAMES) {
         if let Err(error) = try_node(&Request::Stored(some.to_vec())) {
             return stderr::note!("stored, but this machine's node could not be notified: {error}");

@@ -12,7 +12,7 @@ use super::{pool, runtime};
 use crate::args::{PoolArgs, RunArgs};
 use crate::config::BuildSettings;
 use crate::error::CliError;
-use crate::record::{Setting, Summary, Unit};
+use crate::journal::{Setting, Summary, Unit};
 use crate::text::counted;
 use crate::views::{Account, summary_text};
 use crate::{exit, home, stderr};

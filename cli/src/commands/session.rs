@@ -14,7 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::args::WorkArgs;
 use crate::config::BuildSettings;
 use crate::error::CliError;
-use crate::record::{Setting, Unit};
+use crate::journal::{Setting, Unit};
 use crate::ui::{BuildConsole, Verbosity};
 use crate::views::Account;
 use crate::{exit, home};

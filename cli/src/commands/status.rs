@@ -1,14 +1,14 @@
 //! `mesh status`
 
 use mesh_node::cache::CopyCounts;
-use mesh_node::control::{NodeStatus, PeerStatus, Request};
+use mesh_node::control::{NodeStatus, PeerStatus};
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::sharing::Rest;
 use serde_json::{Value, json};
 
 use crate::args::JsonArgs;
 use crate::error::CliError;
-use crate::node::{members, no_node_error, node_status, query};
+use crate::node::{members, no_node_error, node_status};
 use crate::output::print_line;
 use crate::text::{counted, size, time_until};
 
@@ -20,8 +20,7 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
         return Err(no_node_error());
     };
     let details = members::details()?.unwrap_or_default();
-    let rest = query!(Request::Rest => Rest).ok().flatten().flatten();
-    let rest = rest.filter(|_| status.held.is_some());
+    let rest = status.rest.take().filter(|_| status.held.is_some());
     status.held = rest.as_ref().map(|rest| rest.reason).or(status.held);
     if args.json {
         let mut json = json(&status);
@@ -217,6 +216,12 @@ mod tests {
             given: 2,
             revoked: None,
             held: None,
+            rest: None,
+            waiting: 0,
+            own_runs: Default::default(),
+            claims: (0, 0),
+            served: Default::default(),
+            traffic: [0; 3],
             own_cores: 1,
             others_cores: 0,
             policies: PolicyNames::default(),

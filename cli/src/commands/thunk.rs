@@ -56,7 +56,7 @@ fn publish(store: &Store, objects: &[Digest]) -> Result<(), CliError> {
         return Ok(());
     }
     store.note_puts(objects)?;
-    put::notify_node(objects);
+    put::notify_node(store, objects);
     Ok(())
 }
 

@@ -40,7 +40,7 @@ pub(super) fn of_sandbox(
     settings: &SendSettings,
 ) -> Result<Option<String>, CliError> {
     match store.steps().check_step(name, Some(&planned.thunk)) {
-        Ok(()) => Ok(secret_of(planned, settings)?.map(|it| it.to_string())),
+        Ok(_) => Ok(secret_of(planned, settings)?.map(|it| it.to_string())),
         Err(refusal) => Ok(Some(refusal.to_string())),
     }
 }

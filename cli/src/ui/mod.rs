@@ -20,17 +20,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-pub(crate) use job_line::JobLine;
 use mesh_events::{Event, Events};
 use mesh_protocol::peer::PeerId;
-pub(crate) use node_console::NodeConsole;
 use parking_lot::Mutex;
-use screen::Screen;
-use ticker::Ticker;
 
-use crate::record::Summary;
+use crate::journal::Summary;
 use crate::text::{escaped, inert};
 use crate::views::{Account, summary_text};
+pub(crate) use job_line::JobLine;
+pub(crate) use node_console::NodeConsole;
+use screen::Screen;
+use ticker::Ticker;
 
 /// Interval between lines of progress where there is no live block.
 const LINE_EVERY: Duration = Duration::from_secs(5);

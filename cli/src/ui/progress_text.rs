@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use mesh_protocol::peer::PeerId;
 
-use crate::record::Record;
-use crate::record::runs::Run;
+use crate::journal::Journal;
+use crate::journal::runs::Run;
 use crate::text::{printable, with_file_names};
 
 /// Maximum number of running steps in the block.
@@ -27,7 +27,7 @@ const PLAIN: &str = "\x1b[0m";
 ///    0.5s lab: cc src/bar.c
 /// ```
 pub(super) fn render(
-    state: &Record,
+    state: &Journal,
     names: &BTreeMap<PeerId, String>,
     now: Instant,
     width: usize,
@@ -55,7 +55,7 @@ pub(super) fn render(
 }
 
 /// Formats progress as one line: `mesh: [120/352] 34 %, 2 running, 12 reused, 0 local`.
-pub(super) fn line(state: &Record) -> String {
+pub(super) fn line(state: &Journal) -> String {
     let counts = state.counts();
     let mut line = format!("mesh: {} {} %, ", fraction(state), percent(state));
     let _ = write!(line, "{} running, {} reused, ", state.runs.stages().running, counts.reused);
@@ -66,15 +66,15 @@ pub(super) fn line(state: &Record) -> String {
     line
 }
 
-fn fraction(state: &Record) -> String {
+fn fraction(state: &Journal) -> String {
     format!("[{}/{}]", state.counts().thunks, state.total())
 }
 
-fn percent(state: &Record) -> u64 {
+fn percent(state: &Journal) -> u64 {
     (state.counts().thunks * 100).checked_div(state.total()).unwrap_or(0)
 }
 
-fn status(state: &Record, now: Instant) -> String {
+fn status(state: &Journal, now: Instant) -> String {
     let counts = state.counts();
     let mut text = format!(" {}%", percent(state));
     if let Some(rate) = rate(state, now) {
@@ -93,7 +93,7 @@ fn status(state: &Record, now: Instant) -> String {
 }
 
 /// Returns the number of completed runs per second, or `None` before the first.
-fn rate(state: &Record, now: Instant) -> Option<f64> {
+fn rate(state: &Journal, now: Instant) -> Option<f64> {
     let seconds = now.saturating_duration_since(state.runs.first_start?).as_secs_f64();
     let ended = state.counts().executed + state.counts().failed;
     (ended > 0 && seconds > 0.0).then(|| ended as f64 / seconds)

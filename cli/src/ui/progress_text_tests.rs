@@ -5,9 +5,9 @@ use mesh_protocol::name::ThunkName;
 use mesh_protocol::sched::force::{Failure, FailureClass, ThunkEvent};
 
 use super::*;
-use crate::record::script::{BUILD, LAB, thunk};
+use crate::journal::script::{BUILD, LAB, thunk};
 
-fn render(state: &Record, now: Instant, width: usize, colour: bool) -> String {
+fn render(state: &Journal, now: Instant, width: usize, colour: bool) -> String {
     super::render(state, &[(LAB, "lab".to_owned())].into(), now, width, colour)
 }
 
@@ -25,9 +25,9 @@ fn event(event: ThunkEvent) -> Event {
 }
 
 /// Returns a build with 352 planned thunks, of which 12 were reused, 108 have run and 2 are running.
-fn half_done() -> (Record, Instant) {
+fn half_done() -> (Journal, Instant) {
     let begin = Instant::now();
-    let mut state = Record::new(begin, BUILD);
+    let mut state = Journal::new(begin, BUILD);
     (0..352).for_each(|number| state.plan(name(number), &format!("cc src/{number}.c")));
     (0..12).for_each(|number| state.reuse(name(number)));
     (12..120).for_each(|number| {
@@ -55,7 +55,7 @@ fn the_block_shows_counts_rate_and_running_steps() {
 #[test]
 fn the_block_is_empty_before_the_first_call() {
     let now = Instant::now();
-    let mut state = Record::new(now, BUILD);
+    let mut state = Journal::new(now, BUILD);
     assert_eq!(render(&state, now, 80, true), "");
     state.plan(name(1), "cc a.c");
     assert_eq!(render(&state, now, 80, false), "[0/1] 0%  0 cached\n");
@@ -64,7 +64,7 @@ fn the_block_is_empty_before_the_first_call() {
 #[test]
 fn the_block_shows_the_eight_oldest_steps() {
     let begin = Instant::now();
-    let mut state = Record::new(begin, BUILD);
+    let mut state = Journal::new(begin, BUILD);
     (0..20).for_each(|number| {
         state.plan(name(number), &format!("step {number}"));
         state.add(begin + Duration::from_secs(number.into()), &started(number));
@@ -78,7 +78,7 @@ fn the_block_shows_the_eight_oldest_steps() {
 #[test]
 fn lines_are_narrower_than_the_terminal() {
     let begin = Instant::now();
-    let mut state = Record::new(begin, BUILD);
+    let mut state = Journal::new(begin, BUILD);
     state.plan(name(1), &"wide 漢字é ".repeat(20));
     state.add(begin, &started(1));
     for width in 0..200 {
@@ -93,7 +93,7 @@ fn lines_are_narrower_than_the_terminal() {
 #[test]
 fn a_long_path_loses_its_directories_first() {
     let begin = Instant::now();
-    let mut state = Record::new(begin, BUILD);
+    let mut state = Journal::new(begin, BUILD);
     state.plan(name(1), &format!("cc {}a.c", "deep/".repeat(20)));
     state.add(begin, &started(1));
     assert!(render(&state, begin, 80, false).ends_with("0.0s cc .../a.c\n"));

@@ -6,7 +6,7 @@ use mesh_protocol::sched::force::{Failure, ThunkEvent};
 use super::screen::tests::Writes;
 use super::*;
 use crate::args::WorkArgs;
-use crate::record::script::{BUILD, local_call};
+use crate::journal::script::{BUILD, local_call};
 
 const PLAIN: TerminalMode =
     TerminalMode { verbosity: Verbosity::Normal, live: false, colour: false, stdout: false };

@@ -1,4 +1,4 @@
-//! The views of a session's [`Record`]: its report, its trace, its timeline for `mesh top` and the dashboard, and its part
+//! The views of a session's [`Journal`]: its report, its trace, its timeline for `mesh top` and the dashboard, and its part
 //! of the statistics. [`crate::ui`] shows its progress.
 
 mod lease_times;
@@ -31,7 +31,7 @@ use self::timeline::{TimelineWriter, Totals};
 use self::trace::Trace;
 use crate::args::WorkArgs;
 use crate::error::CliError;
-use crate::record::{Entry, Record, Setting, Summary, Unit};
+use crate::journal::{Entry, Journal, Setting, Summary, Unit};
 use crate::text::command_line;
 use crate::{exit, home};
 
@@ -41,15 +41,15 @@ const IDLE_READ_EVERY: Duration = Duration::from_millis(20);
 /// Pause in a series after which the next work begins another build.
 const BUILDS_APART: Duration = Duration::from_secs(10);
 
-/// The record of a session, with the views that follow it. Clones share them.
+/// The journal of a session, with the views that follow it. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Account(Arc<Mutex<Books>>);
 
 struct Books {
-    record: Record,
+    journal: Journal,
     idle_read: Option<Instant>,
     closed: Option<Instant>,
-    /// True if work that arrives after the record was closed begins another one.
+    /// True if work that arrives after the journal was closed begins another one.
     is_series: bool,
     timeline: Option<TimelineWriter>,
     live: Live,
@@ -96,12 +96,12 @@ impl Setting {
 }
 
 impl Account {
-    /// Begins a record. Fails if the report or the trace could not be written.
+    /// Begins a journal. Fails if the report or the trace could not be written.
     pub(crate) fn open(args: &WorkArgs, setting: Setting) -> Result<Self, CliError> {
         check_destinations([args.report.as_deref(), args.trace.as_deref()])?;
         let now = Instant::now();
         Ok(Self(Arc::new(Mutex::new(Books {
-            record: Record::new(now, setting),
+            journal: Journal::new(now, setting),
             idle_read: None,
             closed: None,
             is_series: false,
@@ -122,18 +122,18 @@ impl Account {
     /// Lists the session among the recent builds of a home.
     pub(crate) fn list_in(&self, home: PathBuf) {
         let mut books = self.0.lock();
-        books.timeline = Some(TimelineWriter::of_this_command(home, books.record.began));
+        books.timeline = Some(TimelineWriter::of_this_command(home, books.journal.began));
     }
 
     /// Lists each series of single calls in a project there.
     pub(crate) fn list_calls_in(&self, home: PathBuf, root: &Path) {
         let mut books = self.0.lock();
-        books.timeline = Some(TimelineWriter::new(home, "single calls", root, books.record.began));
-        books.record.setting.has_single_calls = true;
+        books.timeline = Some(TimelineWriter::new(home, "single calls", root, books.journal.began));
+        books.journal.setting.has_single_calls = true;
         books.is_series = true;
     }
 
-    /// Lets work after each end begin another record. Returns false if a report or a trace needs one record of all work.
+    /// Lets work after each end begin another journal. Returns false if a report or a trace needs one journal of all work.
     pub(crate) fn begin_series(&self) -> bool {
         let mut books = self.0.lock();
         books.is_series = books.report.is_none() && books.trace.is_none();
@@ -155,17 +155,17 @@ impl Account {
         events
     }
 
-    /// Returns true until the record has ended.
+    /// Returns true until the journal has ended.
     pub(crate) fn is_open(&self) -> bool {
         self.0.lock().closed.is_none()
     }
 
-    /// Reads the record so far.
-    pub(crate) fn read<T>(&self, read: impl FnOnce(&Record) -> T) -> T {
-        read(&self.0.lock().record)
+    /// Reads the journal so far.
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&Journal) -> T) -> T {
+        read(&self.0.lock().journal)
     }
 
-    /// Ends the record, and completes the lists of files from the store. `root` is that of the project.
+    /// Ends the journal, and completes the lists of files from the store. `root` is that of the project.
     pub(crate) fn close(&self, store: Option<&Store>, root: &Path) -> Summary {
         let books = &mut *self.0.lock();
         if books.closed.is_some() {
@@ -176,22 +176,22 @@ impl Account {
             books.trace.iter_mut().for_each(|(_, trace)| trace.look_into_trees(store));
             books.sent = std::mem::take(&mut books.ledger).finish(store, root);
         }
-        statistics::with_speeds(|speeds| books.record.close(now, speeds))
+        statistics::with_speeds(|speeds| books.journal.close(now, speeds))
     }
 
-    /// Writes all views of a record that has ended.
+    /// Writes all views of a journal that has ended.
     pub(crate) fn publish(&self, summary: &Summary, ending: Ending) -> Result<(), CliError> {
         let books = &mut *self.0.lock();
         // The work itself is complete.
         let _ = statistics::add(
             summary,
-            ending.build.is_some() && !books.record.setting.has_single_calls,
+            ending.build.is_some() && !books.journal.setting.has_single_calls,
         );
         let build = ending.build.unwrap_or_default();
         let totals = Totals::of(summary);
         if let Some(timeline) = &mut books.timeline {
             let mut notes = SummaryText::new(summary, ending.code)
-                .logged(books.record.setting.has_single_calls);
+                .logged(books.journal.setting.has_single_calls);
             notes.extend(build.idle.as_ref().map(ToString::to_string));
             timeline.add_causes(&ending.causes);
             timeline.finish(ending.code, totals, &notes);
@@ -204,7 +204,7 @@ impl Account {
         books.trace.as_ref().map_or(Ok(()), |(path, trace)| trace.write(path, totals))
     }
 
-    /// Closes and publishes the record of a session that is no build.
+    /// Closes and publishes the journal of a session that is no build.
     pub(crate) fn finish(&self, store: &Store, code: u8) -> Result<Summary, CliError> {
         let summary = self.close(Some(store), Path::new(""));
         self.publish(&summary, Ending::of(code)).map(|()| summary)
@@ -230,42 +230,39 @@ impl Books {
         );
         if is_edge && self.idle_read.is_none_or(|at| now - at >= IDLE_READ_EVERY) {
             self.idle_read = Some(now);
-            self.record.runs.idle = mesh_watch::idle_time().unwrap_or_default().into();
+            self.journal.runs.idle = mesh_watch::idle_time().unwrap_or_default().into();
         }
-        if self.report.is_some() && !self.record.runs.is_of_command(event) {
+        if self.report.is_some() && !self.journal.runs.is_of_command(event) {
             self.ledger.add(event);
         }
-        for entry in self.record.add(now, event) {
+        let entries = self.journal.add(now, event);
+        let has_changed = is_edge || entries.iter().any(|it| matches!(it, Entry::ReusedOther(_)));
+        for entry in entries {
             self.trace.iter_mut().for_each(|(_, trace)| trace.add(now, &entry));
             let Some(timeline) = &mut self.timeline else { continue };
             match entry {
                 Entry::Run(run) => timeline.add(&run),
                 Entry::ReusedThunk(name) => {
-                    self.record.description(name).iter().for_each(|it| timeline.add_cached(it))
+                    self.journal.description(name).iter().for_each(|it| timeline.add_cached(it))
                 }
                 Entry::ReusedCommand(argv) => timeline.add_cached(&command_line(argv.iter())),
+                Entry::ReusedOther(text) => timeline.add_cached(&text),
                 Entry::Local(..) => {}
             }
         }
-        let Some(timeline) = &mut self.timeline else { return };
-        match event {
-            Event::WatchedCall { argv, reused: Some(_), .. } => {
-                timeline.add_cached(&command_line(argv.iter()))
-            }
-            Event::TestConcluded(test) if test.cached => timeline.add_cached(&test.name),
-            _ if is_edge => timeline.create(),
-            _ => return,
+        if let Some(timeline) = self.timeline.as_mut().filter(|_| has_changed) {
+            timeline.create();
+            self.live.record_change();
         }
-        self.live.record_change();
     }
 
     /// Writes the counts of a session that runs. Returns the commands that run here, or `None` after its end.
     fn show_progress(&mut self) -> Option<(PathBuf, OwnCommands)> {
         let has_changed = self.live.take_change(self.closed.is_none())?;
-        let (timeline, runs) = (self.timeline.as_mut()?, &self.record.runs);
+        let (timeline, runs) = (self.timeline.as_mut()?, &self.journal.runs);
         if has_changed {
             timeline
-                .show_progress(Totals::of(self.record.counts()), runs.commands().map(|it| it.0));
+                .show_progress(Totals::of(self.journal.counts()), runs.commands().map(|it| it.0));
         }
         let named =
             runs.commands().map(|(text, start)| (timeline.redacted(text), start.elapsed().into()));
@@ -277,7 +274,7 @@ impl Books {
         if is_new_build {
             self.timeline = self.timeline.take().map(|it| it.next(now));
         }
-        self.record = Record::new(if is_new_build { now } else { closed }, self.record.setting);
+        self.journal = Journal::new(if is_new_build { now } else { closed }, self.journal.setting);
         self.closed = None;
         self.idle_read = None;
     }

@@ -11,11 +11,11 @@ use serde::Serialize;
 
 use super::sent::Sent;
 use crate::error::CliError;
+use crate::journal::elapsed::Parts;
+use crate::journal::idle::IdleCause;
+use crate::journal::summary::{Counts, LocalCall, Retry, Summary, Unit, WatchedCall};
 use crate::node::node_status;
 use crate::output::directory_of;
-use crate::record::elapsed::Parts;
-use crate::record::idle::IdleCause;
-use crate::record::summary::{Counts, LocalCall, Retry, Summary, Unit, WatchedCall};
 use crate::{exit, output};
 
 /// Report of one session. docs/reference/report.md describes the keys.

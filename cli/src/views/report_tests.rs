@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::exit;
-use crate::record::saving::Alone;
+use crate::journal::saving::Alone;
 
 fn report() -> Report {
     let summary = Summary {

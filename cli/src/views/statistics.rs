@@ -12,9 +12,9 @@ use mesh_store::files;
 use serde::{Deserialize, Serialize};
 
 use crate::error::CliError;
-use crate::record::elapsed::Parts;
-use crate::record::saving::Speeds;
-use crate::record::summary::{Counts, Summary, ToolCounts, Unit, add_reason, entry_within};
+use crate::journal::elapsed::Parts;
+use crate::journal::saving::Speeds;
+use crate::journal::summary::{Counts, Summary, ToolCounts, Unit, add_reason, entry_within};
 use crate::text::{escaped, saving_text, size};
 use crate::{environment, home, json};
 
@@ -269,7 +269,7 @@ pub(super) fn with_speeds<T>(measure: impl FnOnce(&mut Speeds) -> T) -> T {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::summary::LocalCall;
+    use crate::journal::summary::LocalCall;
 
     #[test]
     fn totals_add_up_and_frequent_reasons_come_first() {

@@ -14,8 +14,8 @@ use std::io::{self, IsTerminal};
 
 use mesh_events::LocalCause;
 
+use crate::journal::summary::{Counts, Summary, Unit};
 use crate::node::members;
-use crate::record::summary::{Counts, Summary, Unit};
 use crate::text::{Names, counted, duration, escaped, name_in, with_file_names};
 
 /// Maximum number of reasons why steps were not cacheable: on a terminal, and in the log of a build.
@@ -215,7 +215,7 @@ mod tests {
     use mesh_protocol::time::Span;
 
     use super::*;
-    use crate::record::summary::{LocalCall, Share};
+    use crate::journal::summary::{LocalCall, Share};
 
     fn shown(summary: &Summary, has_succeeded: bool) -> Vec<String> {
         let names = [(PeerId([1; 32]).to_string(), "lab".to_owned())].into();

@@ -24,8 +24,8 @@ use super::report;
 use super::rows::{position, row};
 use super::timeline::Totals;
 use crate::error::CliError;
-use crate::record::Entry;
-use crate::record::runs::{Run, RunEnd, Subject};
+use crate::journal::Entry;
+use crate::journal::runs::{Run, RunEnd, Subject};
 
 /// Version of the schema.
 const SCHEMA: &str = "mesh-trace/1";
@@ -137,6 +137,7 @@ impl Trace {
     pub(super) fn add(&mut self, now: Instant, entry: &Entry) {
         let (kind, args) = match entry {
             Entry::Run(run) => return self.add_run(run),
+            Entry::ReusedOther(_) => return,
             Entry::ReusedThunk(name) => (("memo", "reused"), json!({ "thunk": name })),
             Entry::ReusedCommand(argv) => (("memo", "reused"), json!({ "argv": argv })),
             Entry::Local(argv, reason) => {

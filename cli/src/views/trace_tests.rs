@@ -13,15 +13,15 @@ use mesh_protocol::wire::claim::Timeline;
 use mesh_sandbox::{Exit, Outcome};
 
 use super::*;
-use crate::record::Record;
-use crate::record::script::{BUILD, local_call};
+use crate::journal::Journal;
+use crate::journal::script::{BUILD, local_call};
 
-/// A record with its trace.
-struct Traced(Record, Trace);
+/// A journal with its trace.
+struct Traced(Journal, Trace);
 
 impl Traced {
     fn new(began: Instant, slots: u32) -> Self {
-        Self(Record::new(began, BUILD), Trace::new(began, slots, History::default()))
+        Self(Journal::new(began, BUILD), Trace::new(began, slots, History::default()))
     }
 
     fn add(&mut self, now: Instant, event: Event) {

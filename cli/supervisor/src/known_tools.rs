@@ -72,7 +72,7 @@ pub(crate) fn uncacheable(
         SystemCall::Execute { path, .. } if !trusts_helpers && path.exists() => {
             let is_helper = is_known(path) || HELPERS.iter().any(|name| path.ends_with(name));
             let name = path.file_name().unwrap_or_default().display();
-            (!is_helper).then(|| Uncacheable::UnknownHelper(name.to_string()))
+            (!is_helper).then(|| Uncacheable::UnknownHelper(name.to_string().into()))
         }
         _ => None,
     }

@@ -11,6 +11,7 @@ use mesh_protocol::thunk::Reduction;
 use mesh_protocol::wire::copies::Attestation;
 use mesh_protocol::wire::records::RecordKey;
 use mesh_store::Builder;
+use mesh_store::privacy::Cleared;
 
 use crate::{Request, State, TeamCache};
 
@@ -40,18 +41,23 @@ impl TeamCache {
 
 impl State {
     /// Returns the result that the memo has under a name, as other members may see it, with those that may.
-    pub(crate) fn shared_result(&self, name: ThunkName) -> Option<(Reduction, Readers)> {
+    pub(crate) fn shared_result(&self, name: ThunkName) -> Option<(Cleared<Reduction>, Readers)> {
         let mut result = (*self.store.find_reduction(name).ok()??).clone();
         let readers = self.store.steps().readers_of(&result)?;
         if result.executor == Reduction::LOCAL {
             // The thunk ran before this node was a member, or in another process.
             result.executor = self.own.to_string();
         }
-        Some((result, readers))
+        Some((readers.with(result), readers.into_inner()))
     }
 
     /// Returns the attestation of a result, unless another member has built it, or this one may add none.
-    fn sign(&self, result: (Reduction, u64), readers: Readers) -> Option<Attestation> {
+    fn sign(
+        &self,
+        (result, bytes): (Cleared<Reduction>, u64),
+        readers: Readers,
+    ) -> Option<Attestation> {
+        let result = (result.into_inner(), bytes);
         let copies = self.store.copies();
         copies.builder_of(&result.0).ok()?.is_none_or(|it| it.peer == self.own).then_some(())?;
         let builder = self.members.certificate().filter(|_| self.members.is_worker(self.own))?;

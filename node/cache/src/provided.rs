@@ -4,6 +4,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::Digest;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::wire::records::RecordKey;
+use mesh_store::privacy::Cleared;
 use mesh_store::{Store, StoreError};
 
 use crate::copies::has;
@@ -26,8 +27,8 @@ impl TeamCache {
 
     /// Publishes objects that a person has put into the store, and so expects other members to find. Waits for space in
     /// the queue.
-    pub async fn publish_put(&self, names: Vec<Digest>) {
-        self.publish_all(providers(names).collect()).await;
+    pub async fn publish_put(&self, names: Vec<Cleared<Digest>>) {
+        self.publish_all(providers(names.into_iter().map(Cleared::into_inner)).collect()).await;
     }
 
     /// Publishes the objects that people put into the store, and the memo's latest reductions.
@@ -59,7 +60,7 @@ impl State {
             RecordKey::Provider(name) => {
                 has(&self.store, name)
                     && self.members.is_trusted(self.own)
-                    && self.store.privacy().may_announce(name)
+                    && self.store.privacy().check_object(name).is_some()
             }
         }
     }

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use crate::net::membership::now_s;
 use crate::node::Node;
+use crate::status::NodeStatus;
 
 /// Source of this node's reports.
 #[derive(Default)]
@@ -18,19 +19,22 @@ pub(super) struct OwnReport {
 
 impl OwnReport {
     pub(super) async fn sample(&mut self, node: &Node) -> Report {
-        let (own, status) = (node.swarm().own(), node.leasing().status().await);
-        let served = status.serving.iter().map(|(peer, _, cores)| (*peer, *cores));
-        let busy =
-            [(own, status.cores.0)].into_iter().chain(served).filter(|(_, cores)| *cores > 0);
-        let workers =
-            status.workers.iter().map(|&(peer, _, cores, slots)| (peer, Claim { slots, cores }));
-        let can_work = node.swarm().roles(own).is_some_and(Roles::can_work);
-        let [received_per_s, sent_per_s] = self.rates(node);
+        let status = NodeStatus::of(node).await;
+        let peers = || status.peers.iter().filter_map(|it| Some((it.peer?, it)));
+        let served = peers().filter_map(|(peer, it)| Some((peer, it.served?.1)));
+        let busy = [(status.own, status.own_cores)]
+            .into_iter()
+            .chain(served)
+            .filter(|(_, cores)| *cores > 0);
+        let workers = peers()
+            .filter_map(|(peer, it)| Some((peer, Claim { slots: it.slots, cores: it.works?.1 })));
+        let can_work = node.swarm().roles(status.own).is_some_and(Roles::can_work);
+        let [received_per_s, sent_per_s] = self.rates([status.traffic[0], status.traffic[1]]);
         let total = node.leasing().credit().total();
         Report {
-            slots: if can_work { status.slots.1 } else { 0 },
+            slots: if can_work { status.given } else { 0 },
             // Without its details, which would tell colleagues what the owner is doing.
-            rest: node.owner().reason().filter(|_| can_work).map(|it| it.to_string()),
+            rest: status.held.filter(|_| can_work).map(|it| it.to_string()),
             busy: busy.take(limits::ACTIVITY_PEERS).collect(),
             workers: workers.take(limits::ACTIVITY_PEERS).collect(),
             waiting: status.waiting,
@@ -41,10 +45,7 @@ impl OwnReport {
     }
 
     /// Returns the bytes per second that the node has received and sent since the last call.
-    fn rates(&mut self, node: &Node) -> [u64; 2] {
-        let totals = node.transfers().traffic().iter().fold([0, 0], |[received, sent], (_, it)| {
-            [received + it.all_received_bytes(), sent + it.all_sent_bytes()]
-        });
+    fn rates(&mut self, totals: [u64; 2]) -> [u64; 2] {
         let Some((since, before)) = self.last.replace((Instant::now(), totals)) else {
             return [0, 0];
         };

@@ -12,6 +12,7 @@ use mesh_protocol::sched::force::FailureClass;
 use mesh_protocol::sched::kept_outputs::OutputPolicy;
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::sched::policy_name::PolicyNames;
+use mesh_protocol::sched::sharing::Rest;
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::thunk::{Isolation, OutputObject, Usage};
 use mesh_protocol::time::Time;
@@ -20,6 +21,7 @@ use mesh_protocol::wire::claim::Timeline;
 use mesh_protocol::wire::roster::Profile;
 use mesh_protocol::wire::submission::ThunkCounts;
 use mesh_sandbox::{Excess, Exit, Outcome};
+use mesh_store::privacy::Cleared;
 use mesh_tests::Fuzz;
 
 use super::session::{TO_BUILD, TO_NODE, ToBuild, ToNode};
@@ -64,12 +66,12 @@ fn requests() -> Vec<Request> {
         Request::Pause(Span::MAX),
         Request::Find(RecordKey::Reduction(thunk())),
         Request::Find(RecordKey::Provider(value().digest())),
-        Request::FindStep(thunk(), Box::default()),
+        Request::FindStep(Cleared::received(thunk()), Box::default()),
         Request::Bring(RecordKey::Provider(value().digest())),
-        Request::Stored(vec![value().digest()]),
+        Request::Stored(vec![Cleared::received(value().digest())]),
         Request::Build(Box::default()),
         Request::Stop,
-        Request::Submit(SubmissionId(value())),
+        Request::Submit(Cleared::received(SubmissionId(value()))),
         Request::Submissions,
         Request::RemoveSubmission(SubmissionId(value())),
         Request::Dismiss(PEER),
@@ -80,21 +82,19 @@ fn requests() -> Vec<Request> {
             ..Audience::default()
         })),
         Request::Details,
-        Request::FindResults(thunk(), Readers::default()),
+        Request::FindResults(Cleared::received(thunk()), Readers::default()),
         Request::FetchFrom(vec![PEER], vec![value().digest()]),
-        Request::Rest,
         Request::Credit,
         Request::Watch,
         Request::Uploads(SubmissionId(value())),
-        Request::ShareResults(thunk(), Readers::default()),
+        Request::ShareResults(Cleared::received(thunk()), Readers::default()),
         Request::WithdrawResults(vec![]),
         Request::HandOver(Span::from_us(1)),
-        Request::WithdrawOtherResults(thunk()),
+        Request::WithdrawOtherResults(Cleared::received(thunk())),
     ]
 }
 
 fn replies() -> Vec<Reply> {
-    let rest = Rest { reason: SharingLimit::InUse, detail: None, until_s: Some(1), freezes: true };
     vec![
         Reply::Peers(peers()),
         Reply::Status(Box::new(status())),
@@ -117,7 +117,6 @@ fn replies() -> Vec<Reply> {
             membership: MembershipDetails { reach: Some(Default::default()), ..Default::default() },
             ..Details::default()
         })),
-        Reply::Rest(Some(rest)),
         Reply::Credit(Ledger::default()),
         Reply::CacheUse(CacheUse::default()),
         Reply::Uploads(vec![]),
@@ -198,7 +197,14 @@ fn status() -> NodeStatus {
         sent_wire_bytes: 11,
         suspicion: Some("it lied".to_owned()),
     };
+    let rest = Rest { reason: SharingLimit::InUse, detail: None, until_s: Some(1), freezes: true };
     NodeStatus {
+        rest: Some(rest),
+        waiting: 18,
+        own_runs: [RunCounts { succeeded: 19, failed: 20 }; 2],
+        claims: (21, 22),
+        served: Default::default(),
+        traffic: [23, 24, 25],
         own: PEER,
         name: "desk".to_owned(),
         metrics: Some(([127, 0, 0, 1], 1).into()),
@@ -248,17 +254,22 @@ fn locations() -> ObjectLocations {
 fn to_node() -> Vec<ToNode> {
     let level = Level { thunks: 2, run_time: Span::from_us(3) };
     vec![
-        ToNode::Ready { run: 1, name: thunk(), thunk: b"a thunk".to_vec(), level },
+        ToNode::Ready {
+            run: 1,
+            name: Cleared::received(thunk()),
+            thunk: b"a thunk".to_vec(),
+            level,
+        },
         ToNode::Levels(vec![(1, level)]),
         ToNode::Stop(3),
         ToNode::Slots(4),
-        ToNode::LookUp(thunk()),
+        ToNode::LookUp(Cleared::received(thunk())),
         ToNode::Prefer(PEER),
         ToNode::Backlog(BACKLOG),
         ToNode::Outputs(OutputPolicy::Keep),
         ToNode::Bring(vec![value()]),
-        ToNode::Share(thunk()),
-        ToNode::LookUpEither(thunk(), thunk()),
+        ToNode::Share(Cleared::received(thunk())),
+        ToNode::LookUpEither(Cleared::received(thunk()), thunk()),
     ]
 }
 
@@ -360,7 +371,7 @@ fn damaged_messages() {
 #[test]
 fn the_longest_list_of_names_fits_into_a_request() {
     let longest = mesh_protocol::name::Digest { sha256: [255; 32], length: u64::MAX };
-    let request = Request::Stored(vec![longest; limits::STORED_NAMES]);
+    let request = Request::Stored(vec![Cleared::received(longest); limits::STORED_NAMES]);
     assert_eq!(
         parse::<Request>(REQUEST, &codec::encode(REQUEST, &request).unwrap()).unwrap(),
         request

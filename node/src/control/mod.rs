@@ -18,9 +18,9 @@ mod opening;
 mod serve;
 mod session;
 mod shutdown;
-mod status;
 mod subscription;
 
+use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -32,7 +32,6 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::credit::Ledger;
-use mesh_protocol::sched::sharing::Rest;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{MeshId, Roles, Ticket, TicketId};
@@ -41,9 +40,9 @@ use mesh_protocol::wire::copies::RunMark;
 use mesh_protocol::wire::records::RecordKey;
 use mesh_protocol::wire::submission::SubmissionId;
 use mesh_store::files;
+use mesh_store::privacy::Cleared;
 use mesh_store::{Store, StoreError};
 use rustix::event::{PollFd, PollFlags, poll};
-use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -55,18 +54,18 @@ use crate::leasing::{OwnCommands, Withdrawal};
 use crate::net::membership::Membership;
 pub use crate::net::membership::TicketInfo;
 pub use crate::net::swarm::{MemberDetails, MemberInfo, MembershipDetails, Presence, RevokedBy};
+pub use crate::status::{LeaseCounts, NodeStatus, PeerStatus, RecordCounts, RunCounts};
 use crate::submissions::{SubmissionInfo, UploadInfo};
 pub use answerer::Answerer;
 pub use notice::{EndReason, NodeNotice, ServeError};
 pub use serve::{ServeOptions, serve, with_home_locked};
 pub use session::open_session;
 pub use shutdown::{Lifetime, take_last_warning};
-pub use status::{LeaseCounts, NodeStatus, PeerStatus, RecordCounts};
 pub use subscription::Subscription;
 
 /// Version of the messages. Must be raised whenever one changes, which a test of their bytes
 /// detects.
-const VERSION: u8 = 11;
+const VERSION: u8 = 12;
 
 /// Format of requests. The largest one is a list of names.
 const REQUEST: Format = format(*b"\x89MASK\0\0", 64 * 1024);
@@ -115,17 +114,17 @@ pub enum Request {
     /// Find the members that have an object. For a thunk, find its reduction too.
     Find(RecordKey),
     /// Find the result that a build of a project would get for a step. Only the readers of the project learn its name.
-    FindStep(ThunkName, Box<Audience>),
+    FindStep(Cleared<ThunkName>, Box<Audience>),
     /// Fetch an object, or the reduction of a thunk with its outputs, from any member.
     Bring(RecordKey),
     /// Publish these objects, which a person added to the store. At most [`limits::STORED_NAMES`].
-    Stored(Vec<Digest>),
+    Stored(Vec<Cleared<Digest>>),
     /// Run the thunks of a build with these workers. The connection continues as a [`BuildSession`].
     Build(Box<Audience>),
     /// Stop the node.
     Stop,
     /// Hand a job that is in the store to its keepers.
-    Submit(SubmissionId),
+    Submit(Cleared<SubmissionId>),
     /// Return the jobs that the node owns or keeps.
     Submissions,
     /// Remove a job, and cancel it if the node owns it.
@@ -143,11 +142,9 @@ pub enum Request {
     /// Redeem another ticket of the node's mesh, under a new name if there is one.
     Redeem(Box<Ticket>, Option<String>),
     /// Fetch the results that trusted members share under a name, in a project with these readers.
-    FindResults(ThunkName, Readers),
+    FindResults(Cleared<ThunkName>, Readers),
     /// Fetch objects from any of these members. At most [`limits::STORED_NAMES`].
     FetchFrom(Vec<PeerId>, Vec<Digest>),
-    /// Return the node's [`Rest`], if it has one.
-    Rest,
     /// Return the node's [`Ledger`].
     Credit,
     /// Watch the pool. The connection continues as a [`Subscription`].
@@ -155,14 +152,14 @@ pub enum Request {
     /// Return the running [uploads](crate::submissions::UploadInfo) of a job.
     Uploads(SubmissionId),
     /// Have these members keep the results that the memo has under a name.
-    ShareResults(ThunkName, Readers),
+    ShareResults(Cleared<ThunkName>, Readers),
     /// Withdraw the results of these runs from all members. At most [`limits::STORED_NAMES`].
     WithdrawResults(Vec<RunMark>),
     /// Hand over the results that only this node has, within this time, because it is about to stop. Returns the
     /// [`CopyCounts`].
     HandOver(Span),
     /// Withdraw the results of a thunk that differ from the one in the memo, or all without one. The reply does not wait.
-    WithdrawOtherResults(ThunkName),
+    WithdrawOtherResults(Cleared<ThunkName>),
     /// Count these commands among the work of this machine.
     Running(OwnCommands),
 }
@@ -194,8 +191,6 @@ pub enum Reply {
     Width(u32),
     /// Details of the node and its members.
     Details(Box<Details>),
-    /// The reason why the node accepts no thunks, if it has one.
-    Rest(Option<Rest>),
     /// The work that the node has given and used.
     Credit(Ledger),
     /// The use of the cache by the team.
@@ -288,6 +283,20 @@ impl Peers {
             listening: vec![],
             members: members.collect(),
         }
+    }
+}
+
+/// Number of slots that a worker is assumed to have if it has not told them. Too many cost a few waiting processes, too few leave it idle.
+const UNKNOWN_WORKER_SLOTS: u32 = 16;
+
+impl Peers {
+    /// Returns the slots of the available workers that a project admits. With each claim, a worker tells its cores.
+    fn width(&self, known: &BTreeMap<PeerId, u32>, audience: &Audience) -> u32 {
+        let each = self.members.iter().filter(|it| it.works_for(audience)).map(|it| {
+            let cores = *known.get(&it.peer).unwrap_or(&UNKNOWN_WORKER_SLOTS);
+            if it.roles == Roles::VOLUNTEER { cores.min(limits::VOLUNTEER_CORES) } else { cores }
+        });
+        each.fold(0, u32::saturating_add)
     }
 }
 
@@ -433,7 +442,7 @@ pub fn wait_for_end(home: &Path) -> io::Result<()> {
     let mut options = std::fs::OpenOptions::new();
     // NFS grants an exclusive lock only on a file that is open for writing.
     match files::open(&home.join("node.lock"), options.read(true).write(true)) {
-        Ok(lock) => Ok(flock(&lock, FlockOperation::LockExclusive)?),
+        Ok(lock) => lock.lock(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
     }

@@ -1,6 +1,7 @@
 //! Runs a node: its network, and the socket for its owner's commands.
 
 use std::fs::File;
+use std::fs::TryLockError;
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
@@ -16,8 +17,6 @@ use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
 use mesh_store::{Store, StoreOptions, files};
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -132,9 +131,9 @@ fn lock(home: &Path) -> Result<File, ServeError> {
     let at = |source| ServeError::Io { path: path.clone(), source };
     files::create_private_directory(home).map_err(at)?;
     let file = files::open_lock(&path).map_err(at)?;
-    match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+    match file.try_lock() {
         Ok(()) => remove_unfinished(home).map(|()| file).map_err(at),
-        Err(Errno::WOULDBLOCK) => Err(ServeError::Running),
+        Err(TryLockError::WouldBlock) => Err(ServeError::Running),
         Err(error) => Err(at(error.into())),
     }
 }
@@ -379,7 +378,6 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
         Request::Peers => Reply::Peers(peers(handle).await),
         Request::Width(audience) => width(node, &audience).await,
         Request::Details => Reply::Details(Box::new(membership_details(node).await)),
-        Request::Rest => Reply::Rest(node.owner().rest()),
         Request::Credit => Reply::Credit(node.leasing().credit().ledger()),
         Request::Pause(time) => match node.owner().pause_for(time).await {
             Ok(()) => Reply::Done,
@@ -388,7 +386,9 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             }
         },
         Request::Redeem(ticket, name) => Reply::Redeemed(handle.redeem(*ticket, name).await),
-        Request::Status => Reply::Status(Box::new(NodeStatus::of(node, metrics).await)),
+        Request::Status => {
+            Reply::Status(Box::new(NodeStatus { metrics, ..NodeStatus::of(node).await }))
+        }
         Request::Invite { roles, uses, life_s } => {
             let mut ticket = handle.invite(roles, uses, Span::from_s(life_s)).await;
             if let Ok(ticket) = &mut ticket {
@@ -404,7 +404,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
         Request::Forget(peer) => handle.forget(peer).await.map_or_else(failed, |()| Reply::Done),
         Request::Find(name) => Reply::Whereabouts(find::find(node, name).await),
         Request::FindStep(name, audience) => {
-            Reply::Whereabouts(find::step(node, name, *audience).await)
+            Reply::Whereabouts(find::step(node, *name, *audience).await)
         }
         Request::Bring(name) => match find::fetch_to_store(node, name).await {
             Ok(()) => Reply::Done,
@@ -412,7 +412,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
         },
         Request::FindResults(name, readers) => {
             let proven = node.leasing().trusted().await;
-            Reply::Results(node.cache().find_results(name, &readers, proven).await)
+            Reply::Results(node.cache().find_results(*name, &readers, proven).await)
         }
         Request::FetchFrom(hints, names) => {
             let names = names.into_iter().map(ValueName).collect();
@@ -423,7 +423,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             }
         }
         Request::ShareResults(name, readers) => {
-            node.cache().expect(name, readers);
+            node.cache().expect(*name, readers);
             Reply::Done
         }
         Request::WithdrawResults(runs) => match in_place(|| node.cache().withdraw(&runs)) {
@@ -434,7 +434,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             Err(error) => Reply::Failed(error.to_string()),
         },
         Request::WithdrawOtherResults(thunk) => {
-            tokio::spawn(node.cache().clone().withdraw_others(thunk));
+            tokio::spawn(node.cache().clone().withdraw_others(*thunk));
             Reply::Done
         }
         Request::Running(commands) => {
@@ -446,7 +446,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             node.cache().publish_put(names).await;
             Reply::Done
         }
-        Request::Submit(id) => match node.submissions().submit(id).await {
+        Request::Submit(id) => match node.submissions().submit(*id).await {
             Ok(refusals) => Reply::Submitted(refusals),
             Err(error) => Reply::Failed(error.to_string()),
         },

@@ -32,6 +32,7 @@ use mesh_protocol::thunk::{OutputObject, Thunk};
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::claim::KeptOutputs;
 use mesh_sandbox::Outcome;
+use mesh_store::privacy::Cleared;
 use serde::{Deserialize, Serialize};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -57,17 +58,17 @@ const BURST: usize = 64;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ToNode {
-    Ready { run: u64, name: ThunkName, thunk: Vec<u8>, level: Level },
+    Ready { run: u64, name: Cleared<ThunkName>, thunk: Vec<u8>, level: Level },
     Levels(Vec<(u64, Level)>),
     Stop(u64),
     Slots(u32),
-    LookUp(ThunkName),
+    LookUp(Cleared<ThunkName>),
     Prefer(PeerId),
     Backlog(Backlog),
     Outputs(OutputPolicy),
     Bring(Vec<ValueName>),
-    Share(ThunkName),
-    LookUpEither(ThunkName, ThunkName),
+    Share(Cleared<ThunkName>),
+    LookUpEither(Cleared<ThunkName>, ThunkName),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -212,7 +213,7 @@ async fn receive_from_build(
         let message = super::parse(TO_NODE, &bytes)?;
         let request = match message {
             ToNode::Ready { run, name, thunk, level } => {
-                if ThunkName::of(&thunk) != name {
+                if ThunkName::of(&thunk) != *name {
                     return Err(io::Error::other("the name of a step does not match its content"));
                 }
                 let thunk = Arc::new(Thunk::decode(&thunk).map_err(io::Error::other)?);

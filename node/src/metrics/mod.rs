@@ -63,7 +63,7 @@ pub(crate) async fn serve(listener: TcpListener, node: Node) {
     let sampler = Sampler::new(node);
     let page = move || {
         let sampler = sampler.clone();
-        async move { text::page(&sampler.sample().await) }
+        async move { text::page(sampler.sample().await) }
     };
     endpoint::serve(listener, page).await;
 }

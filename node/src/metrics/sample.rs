@@ -3,36 +3,28 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use mesh_protocol::sched::sharing::SharingLimit;
+use mesh_node_work::histogram::Durations;
 use mesh_protocol::wire::cache_use::CacheUse;
 use mesh_store::Store;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::leasing::LeasingStatus;
-use crate::net::swarm::Presence;
+use crate::net::swarm::MembershipDetails;
 use crate::node::Node;
-use crate::transfer::Traffic;
+use crate::status::NodeStatus;
 
 /// Minimum interval between two measurements of the store, because each one visits all objects.
 const MEASURE_EVERY: Duration = Duration::from_secs(60);
 
-/// State of a node at one moment.
+/// The status of a node, with the measurements that only its metrics need.
 #[derive(Debug)]
 pub(super) struct Sample {
+    pub(super) status: NodeStatus,
     pub(super) start_s: f64,
-    pub(super) members: f64,
-    pub(super) connected: f64,
-    pub(super) suspected: f64,
-    /// Expiry of the node's certificate; `None` before it has one.
-    pub(super) expires_s: Option<f64>,
-    pub(super) expiring: f64,
-    pub(super) warnings: f64,
-    pub(super) held: Option<SharingLimit>,
-    pub(super) status: LeasingStatus,
-    pub(super) received_bytes: f64,
-    pub(super) sent_bytes: f64,
-    pub(super) sent_wire_bytes: f64,
+    /// Numbers of the other members, and of the connected ones.
+    pub(super) members: [usize; 2],
+    pub(super) membership: MembershipDetails,
+    pub(super) durations: Durations,
     /// Number and total size of the objects; `None` if not measured yet.
     pub(super) store: Option<(u64, u64)>,
     /// Use of the cache by the team, measured with the store.
@@ -64,28 +56,14 @@ impl Sampler {
     pub(super) async fn sample(&self) -> Sample {
         let node = &self.node;
         let members = node.swarm().peers().await;
-        let details = node.swarm().details().await;
-        let expiring =
-            details.members.iter().filter(|it| it.is_expiring && it.presence != Presence::Absent);
-        let traffic = node.transfers().traffic();
-        let sum = |count: fn(&Traffic) -> u64| -> u64 {
-            traffic.iter().map(|(_, traffic)| count(traffic)).sum()
-        };
         let store = self.measure().await;
         let team = self.store.lock().team.clone();
         Sample {
+            status: NodeStatus::of(node).await,
             start_s: self.start_s,
-            members: members.len() as f64,
-            connected: members.iter().filter(|member| member.is_connected).count() as f64,
-            suspected: node.transfers().suspicions().len() as f64,
-            expires_s: details.expires_s.map(|at_s| at_s as f64),
-            expiring: (expiring.count() + usize::from(details.is_expiring)) as f64,
-            warnings: details.warnings.len() as f64,
-            held: node.owner().reason(),
-            status: node.leasing().status().await,
-            received_bytes: sum(Traffic::all_received_bytes) as f64,
-            sent_bytes: sum(Traffic::all_sent_bytes) as f64,
-            sent_wire_bytes: sum(|of| of.sent_wire_bytes + of.inline_sent_bytes) as f64,
+            members: [members.len(), members.iter().filter(|it| it.is_connected).count()],
+            membership: node.swarm().details().await,
+            durations: node.leasing().status().await.durations,
             store,
             team,
         }

@@ -1,36 +1,16 @@
 //! Removal of the escape sequences that programs write for terminals.
 
-/// Removes colours (ECMA-48 control sequences) and hyperlinks (OSC 8).
-pub fn strip_ansi(text: &[u8]) -> Vec<u8> {
-    const ESCAPE: u8 = 0x1b;
-    let mut plain = Vec::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((first, after)) = rest.split_first() {
-        rest = match (first, after.first()) {
-            (&ESCAPE, Some(b'[')) => {
-                let end = after[1..].iter().position(|byte| (0x40..=0x7e).contains(byte));
-                end.map_or(&[][..], |at| &after[at + 2..])
-            }
-            (&ESCAPE, Some(b']')) => after_operating_system_command(after),
-            _ => {
-                plain.push(*first);
-                after
-            }
-        };
-    }
-    plain
-}
+use std::sync::LazyLock;
 
-/// Returns the text after an operating system command, which ends with BEL or ESC `\`.
-fn after_operating_system_command(text: &[u8]) -> &[u8] {
-    for (at, byte) in text.iter().enumerate() {
-        match byte {
-            0x07 => return &text[at + 1..],
-            b'\\' if text[at - 1] == 0x1b => return &text[at + 1..],
-            _ => {}
-        }
-    }
-    &[]
+use regex::bytes::Regex;
+
+/// Removes colours (ECMA-48 control sequences) and hyperlinks (OSC 8). All other bytes stay, whatever their encoding.
+pub fn strip_ansi(text: &[u8]) -> Vec<u8> {
+    static SEQUENCES: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"(?s-u)\x1b\[[^@-~]*[@-~]?|\x1b\].*?(?:\x07|\x1b\\|$)").expect("it is valid")
+    });
+    // Most texts have none, and most processes then need no pattern.
+    if text.contains(&0x1b) { SEQUENCES.replace_all(text, b"").into_owned() } else { text.to_vec() }
 }
 
 #[cfg(test)]
@@ -43,5 +23,6 @@ mod tests {
             b"\x1b[01m\x1b[Ka.c:1:\x1b[m\x1b[K \x1b]8;;https://x\x07warning\x1b]8;;\x1b\\ [-W]\n";
         assert_eq!(strip_ansi(coloured), b"a.c:1: warning [-W]\n");
         assert_eq!(strip_ansi(b"plain \x1b"), b"plain \x1b");
+        assert_eq!(strip_ansi(b"\x1b[1m\xe4\x08\x1b]8;;open"), b"\xe4\x08");
     }
 }

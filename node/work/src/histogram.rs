@@ -2,12 +2,12 @@
 
 use mesh_protocol::time::Span;
 
-/// Upper bounds of the buckets, in milliseconds: from a trivial command to a long encode.
-const BOUNDS_MS: [u64; 13] =
-    [1, 5, 25, 100, 250, 500, 1000, 2500, 10_000, 30_000, 120_000, 600_000, 3_600_000];
+/// Upper bounds of the buckets, in seconds: from a trivial command to a long encode.
+const BOUNDS_S: [f64; 13] =
+    [0.001, 0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 30.0, 120.0, 600.0, 3600.0];
 
 /// Distributions of the durations of thunks since the node started.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Durations {
     /// Time from the moment when an own thunk was ready until its lease.
     pub queue: Histogram,
@@ -19,31 +19,19 @@ pub struct Durations {
     pub transfers: Histogram,
 }
 
-/// Numbers of durations by bucket. The last bucket has no bound.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Histogram {
-    counts: [u64; BOUNDS_MS.len() + 1],
-    /// Sum of the durations.
-    pub sum: Span,
+/// Numbers of durations by bucket. Clones share them.
+#[derive(Clone, Debug)]
+pub struct Histogram(pub prometheus_client::metrics::histogram::Histogram);
+
+impl Default for Histogram {
+    fn default() -> Self {
+        Self(prometheus_client::metrics::histogram::Histogram::new(BOUNDS_S))
+    }
 }
 
 impl Histogram {
     /// Adds a duration.
-    pub fn record(&mut self, time: Span) {
-        self.counts[BOUNDS_MS.partition_point(|bound| Span::from_ms(*bound) < time)] += 1;
-        self.sum += time;
-    }
-
-    /// Returns each bound with the number of durations up to it.
-    pub fn buckets(&self) -> impl Iterator<Item = (Span, u64)> {
-        BOUNDS_MS.into_iter().zip(self.counts).scan(0, |total, (bound, count)| {
-            *total += count;
-            Some((Span::from_ms(bound), *total))
-        })
-    }
-
-    /// Returns the number of durations.
-    pub fn count(&self) -> u64 {
-        self.counts.iter().sum()
+    pub fn record(&self, time: Span) {
+        self.0.observe(time.us() as f64 / 1e6);
     }
 }

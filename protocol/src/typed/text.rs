@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use encoding_rs::{Encoding, UTF_8};
 use thiserror::Error;
 
 /// Byte order marks of UTF-8, UTF-16LE and UTF-16BE.
@@ -22,16 +23,14 @@ pub enum TextError {
 /// Removes a byte order mark, and converts UTF-16 to UTF-8. All other bytes stay as they are, even
 /// if they are not UTF-8.
 pub fn unmarked(bytes: &[u8]) -> Result<Cow<'_, [u8]>, TextError> {
-    let (rest, unit): (_, fn([u8; 2]) -> u16) = match MARKS.map(|mark| bytes.strip_prefix(mark)) {
-        [_, Some(rest), _] => (rest, u16::from_le_bytes),
-        [_, _, Some(rest)] => (rest, u16::from_be_bytes),
-        [rest, ..] => return Ok(rest.unwrap_or(bytes).into()),
-    };
-    let (pairs, []) = rest.as_chunks() else { return Err(TextError::Utf16) };
-    let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
+    let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
+    if encoding == UTF_8 {
+        return Ok(bytes[mark..].into());
+    }
+    let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes[mark..]);
     // The mark of UTF-32LE begins like that of UTF-16LE, and continues with a zero.
-    let text = text.ok().filter(|text| !text.starts_with('\0'));
-    Ok(text.ok_or(TextError::Utf16)?.into_bytes().into())
+    let text = text.filter(|text| !text.starts_with('\0'));
+    Ok(text.ok_or(TextError::Utf16)?.into_owned().into_bytes().into())
 }
 
 /// Returns the text of a file, without its byte order mark.

@@ -1,6 +1,9 @@
 //! Times in logs: seconds since their start, Unix times, or dates.
 
-use chrono::{DateTime, Datelike, FixedOffset, NaiveDate, NaiveTime};
+use jiff::Timestamp;
+use jiff::civil::Time;
+use jiff::fmt::strtime::BrokenDownTime;
+use jiff::tz::Offset;
 
 /// Number of seconds from which on a time is a Unix time: 1980. No log starts ten years late.
 pub(crate) const UNIX_MIN_S: f64 = 315_532_800.0;
@@ -8,8 +11,9 @@ pub(crate) const UNIX_MIN_S: f64 = 315_532_800.0;
 pub(crate) const UNIX_MAX_S: f64 = 1e11;
 
 /// Dates with only one reading.
-const DATES: [&str; 8] = [
+const DATES: [&str; 12] = [
     "%Y-%m-%d", "%Y/%m/%d", "%Y.%m.%d", "%d.%m.%Y", "%d %B %Y", "%d-%B-%Y", "%B %d %Y", "%d/%B/%Y",
+    "%d %b %Y", "%d-%b-%Y", "%b %d %Y", "%d/%b/%Y",
 ];
 /// Dates with the day first, and with the month first.
 const ORDERS: [[&str; 2]; 2] = [["%d/%m/%Y", "%d-%m-%Y"], ["%m/%d/%Y", "%m-%d-%Y"]];
@@ -35,34 +39,36 @@ pub(crate) fn parse_clear_date(text: &str) -> Option<f64> {
     }
 }
 
+/// Parses the beginning of a text, and returns the rest too.
+fn start_of<'t>(text: &'t str, format: &str) -> Option<(BrokenDownTime, &'t str)> {
+    let (parsed, length) = BrokenDownTime::parse_prefix(format, text).ok()?;
+    Some((parsed, text.get(length..)?))
+}
+
 fn in_format(text: &str, format: &str) -> Option<f64> {
-    let (mut date, mut rest) = NaiveDate::parse_and_remainder(text, format).ok()?;
-    if date.year() < 100 && format.ends_with("%Y") {
-        (date, rest) = NaiveDate::parse_and_remainder(text, &format.replace("%Y", "%y")).ok()?;
+    let (mut date, mut rest) = start_of(text, format)?;
+    if date.year()? < 100 && format.ends_with("%Y") {
+        (date, rest) = start_of(text, &format.replace("%Y", "%y"))?;
     }
-    if date.year() < 1970 {
-        return None;
-    }
+    let date = date.to_date().ok().filter(|it| it.year() >= 1970)?;
     let rest = rest.trim_start_matches(['T', ' ']);
-    let time = TIMES.iter().find_map(|format| NaiveTime::parse_and_remainder(rest, format).ok());
-    let (time, zone) = time.unwrap_or((NaiveTime::MIN, rest));
-    let offset_s = match zone.trim() {
-        "" | "Z" | "UTC" | "GMT" => 0,
-        // PostgreSQL writes only the hours.
-        zone if zone.len() == 3 => {
-            format!("{zone}00").parse::<FixedOffset>().ok()?.local_minus_utc()
-        }
-        zone if zone.len() <= 6 => zone.parse::<FixedOffset>().ok()?.local_minus_utc(),
-        _ => return None,
+    let (time, zone) = match TIMES.iter().find_map(|format| start_of(rest, format)) {
+        Some((time, zone)) => (time.to_time().ok()?, zone),
+        None => (Time::MIN, rest),
     };
-    let moment = date.and_time(time).and_utc();
-    let seconds = moment.timestamp() - i64::from(offset_s);
-    Some(seconds as f64 + f64::from(moment.timestamp_subsec_nanos()) / 1e9)
+    let offset = match zone.trim() {
+        "" | "Z" | "UTC" | "GMT" => Offset::UTC,
+        // PostgreSQL writes only the hours.
+        zone => {
+            ["%z", "%:::z"].iter().find_map(|it| BrokenDownTime::parse(it, zone).ok()?.offset())?
+        }
+    };
+    Some(offset.to_timestamp(date.to_datetime(time)).ok()?.as_duration().as_secs_f64())
 }
 
 /// Returns the warning that the simulation starts at this Unix time.
 pub(crate) fn start_note(origin_s: f64) -> String {
-    let date = DateTime::from_timestamp(origin_s as i64, 0).unwrap_or_default().naive_utc();
+    let date = Timestamp::from_second(origin_s as i64).unwrap_or_default().strftime("%F %T");
     format!("times count from the earliest one, {date} UTC")
 }
 

@@ -10,13 +10,13 @@ use std::sync::atomic::Ordering;
 use mesh_protocol::disclosure::Restriction;
 
 use super::cargo::{package_of, profiles_at, roots_around};
-use super::consent::{Named, Naming, PrivateSources};
+use super::consent::{Named, Naming};
 use super::marks::Marks;
 use super::owners::Owners;
 use super::place::Place;
 use super::projects::other_project;
 use super::secrecy::Consent;
-use super::{Privacy, Refusal, process};
+use super::{Privacy, process};
 
 /// Directories of the system's packages and of the kernel. They contain no project, and most inputs.
 const OF_SYSTEM: &[&str] = &[
@@ -361,7 +361,7 @@ impl Inquiry {
         owners.clone()
     }
 
-    fn restriction_at(&mut self, root: &Path, was_restricted: bool) -> Arc<Restriction> {
+    pub(super) fn restriction_at(&mut self, root: &Path, was_restricted: bool) -> Arc<Restriction> {
         let (restriction, has_settings) = self.settings(root);
         // To move or remove a project does not release what was made from it.
         let is_known = |it| self.privacy.0.marks.of_project(it).is_symlink();
@@ -388,29 +388,6 @@ impl Inquiry {
         });
         owners.apply_settings();
         owners
-    }
-
-    /// Checks that this process may send what belongs to these owners: to its trusted workers, and with `is_public`
-    /// also to its volunteers.
-    pub fn check(&mut self, owners: &Owners, is_public: bool) -> Result<(), Refusal> {
-        let none = Restriction::default();
-        let obeyed = process::OBEYED.get().map_or(&none, |it| &it.0);
-        for (root, was_restricted) in &owners.0 {
-            let restriction = self.restriction_at(root, *was_restricted);
-            if !obeyed.implies(&restriction) {
-                let keeper = restriction.kept_by.difference(&obeyed.kept_by).next();
-                return Err(Refusal::by(keeper.unwrap_or(root)));
-            }
-            if let Some(other) = is_public.then(|| hidden_from_volunteers(root)).flatten() {
-                return Err(Refusal::Volunteers(other.to_owned()));
-            }
-        }
-        check_sources(owners, Consent::Earlier)
-    }
-
-    /// Checks that other members may get a result with these owners. To name a private file releases no result.
-    pub fn check_result(&mut self, owners: &Owners) -> Result<(), Refusal> {
-        self.check(owners, false).and_then(|()| check_sources(owners, Consent::Given))
     }
 
     /// Records that a file is about to get data of these owners. A new file loses those of an earlier one at its path.
@@ -465,14 +442,7 @@ impl Inquiry {
     }
 }
 
-/// Fails for the private files that have this consent or a weaker one.
-fn check_sources(owners: &Owners, least: Consent) -> Result<(), Refusal> {
-    let kept = owners.1.iter().filter(|(path, it)| it.consent >= least && !it.is_released(path));
-    let kept = PrivateSources(kept.map(|(path, it)| (path.clone(), *it)).collect());
-    if kept.0.is_empty() { Ok(()) } else { Err(Refusal::Private(kept)) }
-}
-
-fn hidden_from_volunteers(root: &Path) -> Option<&Path> {
+pub(super) fn hidden_from_volunteers(root: &Path) -> Option<&Path> {
     let (_, audience) = process::OBEYED.get().filter(|it| it.1.has_volunteers)?;
     other_project(root, &audience.project)
 }

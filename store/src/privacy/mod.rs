@@ -7,10 +7,7 @@
 //! A private file is an owner too. A file is private if others may not read it, if it looks like a credential, or if git
 //! ignores it and no installer, configuration or build is known to have made it.
 //!
-//! | way out | check |
-//! |---|---|
-//! | leases, look-ups, files on demand, jobs, results for the team, fingerprints | [`Inquiry::check`] |
-//! | provider records, copies and archives, which outlast their command | [`readers_of`](crate::Steps::readers_of) |
+//! Whatever leaves is [`Cleared`] by [the gate](gate).
 //!
 //! Non-goal: following data through programs that mesh has not started.
 
@@ -18,6 +15,7 @@ mod cargo;
 mod checkout;
 mod configuration;
 mod consent;
+mod gate;
 mod inquiry;
 mod made;
 mod marks;
@@ -43,6 +41,7 @@ use self::cargo::Profiles;
 pub use self::cargo::is_cargo_profile;
 pub use self::checkout::is_tracked;
 pub use self::consent::{Naming, PrivateSources, name, release};
+pub use self::gate::Cleared;
 pub use self::inquiry::{Inquiry, is_of_system};
 use self::made::Made;
 use self::marks::Marks;
@@ -150,12 +149,6 @@ impl Privacy {
     #[doc(hidden)]
     pub fn meet_caller(&self, pid: u32) {
         self.0.profiles.enter_build(process::name_of_parent(pid));
-    }
-
-    /// Returns true if other members may learn that this machine has an object.
-    pub fn may_announce(&self, name: Digest) -> bool {
-        let owners = self.of_object(name);
-        !owners.is_private() && !self.inquiry().restriction(&owners).is_local()
     }
 
     /// Declares that this process builds, so that later commands know what the files that it writes were made from.

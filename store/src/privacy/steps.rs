@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-use mesh_protocol::disclosure::{Readers, Restriction};
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::thunk::{InputMode, OutputObject, Reduction, Source, Thunk};
 use mesh_protocol::tree::TreeEntry;
@@ -11,7 +10,6 @@ use mesh_protocol::wire::copies::RunMark;
 
 use super::inquiry::{Inquiry, is_of_system};
 use super::owners::Owners;
-use super::{Refusal, process};
 use crate::hashes::Hashes;
 use crate::{Store, StoreError};
 
@@ -149,13 +147,6 @@ impl Steps<'_> {
         outlines.entry(name).or_insert((inner.len() < tree.entries().len(), inner)).clone()
     }
 
-    /// Checks that this process may send a thunk. Volunteers count if the thunk is given, and may go to them.
-    pub fn check_step(self, name: ThunkName, thunk: Option<&Thunk>) -> Result<(), Refusal> {
-        let is_public =
-            process::OBEYED.get().zip(thunk).is_some_and(|(it, thunk)| it.1.is_public(thunk));
-        self.0.privacy().inquiry().check(&self.owners_of_step(name, thunk), is_public)
-    }
-
     /// Records the owners of a new result of a thunk or of one of its variants, also for restrictions that come later.
     pub fn own_result(self, name: ThunkName, result: &Reduction) {
         let (privacy, mut owners) = (self.0.privacy(), self.owners_of_step(name, None));
@@ -203,21 +194,6 @@ impl Steps<'_> {
         self.0.privacy().mark_object(name.digest(), &owners);
     }
 
-    /// Returns the members that may get a stored result now; `None` if it stays on this machine.
-    pub fn readers_of(self, result: &Reduction) -> Option<Readers> {
-        (result.executor != Reduction::PRIVATE).then_some(())?;
-        (!self.0.read_thunk(result.thunk).is_ok_and(|it| it.is_for_one_call())).then_some(())?;
-        let privacy = self.0.privacy();
-        let mut owners = privacy.of_object(result.thunk.digest());
-        if let Some(run) = name_of_run(result) {
-            owners.add(&privacy.of_object(run));
-        }
-        // It was free to leave when it was made, and stays so when CI removes its checkout.
-        let (mut inquiry, mut restriction) = (privacy.inquiry(), Restriction::default());
-        owners.0.keys().for_each(|root| restriction.add(&inquiry.settings(root).0));
-        (!restriction.is_local() && owners.1.is_empty()).then_some(restriction.readers)
-    }
-
     /// Removes the marks of files, objects and results that are gone.
     pub(crate) fn sweep_marks(self) -> Result<(), StoreError> {
         let mut used = Hashes::default();
@@ -234,7 +210,7 @@ impl Steps<'_> {
 }
 
 /// Returns a name that all variants of a result have in common.
-fn name_of_run(result: &Reduction) -> Option<Digest> {
+pub(super) fn name_of_run(result: &Reduction) -> Option<Digest> {
     RunMark::of(result).map(|run| Digest::of(&run.0))
 }
 

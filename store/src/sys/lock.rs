@@ -5,14 +5,13 @@
 //! one. So each wait ends with an error that names the lock and, if the kernel reports it, its
 //! holder.
 
+use std::fs::TryLockError;
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
-use rustix::fs::FlockOperation;
-use rustix::io::Errno;
 
 use crate::error::{Context, StoreError};
 use crate::fault::{self, FaultPoint};
@@ -56,10 +55,10 @@ impl<'file> FileLock<'file> {
 
     /// Returns the lock; `None` if another process has it.
     pub(crate) fn try_acquire(file: &'file File, path: &Path) -> Result<Option<Self>, StoreError> {
-        match rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive) {
+        match file.try_lock() {
             Ok(()) => Ok(Some(Self(file))),
-            Err(Errno::WOULDBLOCK | Errno::INTR) => Ok(None),
-            Err(error) => Err(StoreError::io("lock", path, error)),
+            Err(TryLockError::WouldBlock) => Ok(None),
+            Err(TryLockError::Error(error)) => Err(StoreError::io("lock", path, error)),
         }
     }
 }
@@ -67,7 +66,7 @@ impl<'file> FileLock<'file> {
 impl Drop for FileLock<'_> {
     fn drop(&mut self) {
         // Releasing a lock cannot fail.
-        let _ = rustix::fs::flock(self.0, FlockOperation::Unlock);
+        let _ = self.0.unlock();
     }
 }
 
@@ -165,12 +164,12 @@ impl SharedLock {
 
 /// Acquires the lock if it is free, until the file is closed.
 pub(crate) fn try_keep_lock(file: &File) -> bool {
-    rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive).is_ok()
+    file.try_lock().is_ok()
 }
 
 /// Releases a lock that [`try_keep_lock`] acquired.
 pub(crate) fn unlock(file: &File, path: &Path) -> Result<(), StoreError> {
-    rustix::fs::flock(file, FlockOperation::Unlock).with_path("unlock", path)
+    file.unlock().with_path("unlock", path)
 }
 
 #[cfg(test)]

@@ -1,39 +1,26 @@
 //! Marks: invented paths below `/.mesh/`, at which nothing exists.
 //!
-//! A test driver sends a message to the recorder by accessing such a path. The stored formats, which have room only for
-//! paths, store the rest of what is known about a run in the same way.
+//! A test driver, or the probe in a process of Python, sends a message to the recorder by accessing such a path.
 //!
-//! | below `/.mesh/` | meaning | in |
-//! |---|---|---|
-//! | `section`, `reporting`, `loading`, `loaded`, `time/INODE`, `setup/INODE`, `modules/INODE` | a [`DriverMessage`] | system calls |
-//! | `chance/none`, `chance/drawn`, `chance/clock` | a [`Verdict`] of the probe | system calls |
-//! | `team/KIND`, a line with a digest, fingerprints of code or nothing, and one with a text | a [`Fact`] | system calls, observations, sections |
-//! | the same with the kind `usage` | a [`Usage`] | manifests, shared results, the first section of a report |
-//! | `narrow/`, a digest or nothing, and a path | a [`Narrowing`] | sections |
-//!
-//! A check finds each mark absent, as it was observed.
+//! | below `/.mesh/` | meaning |
+//! |---|---|
+//! | `section`, `reporting`, `loading`, `loaded`, `time/INODE`, `setup/INODE`, `modules/INODE` | a [`DriverMessage`] |
+//! | `chance/none`, `chance/drawn`, `chance/clock` | a [`Verdict`] of the probe |
+//! | `team/KIND`, a line with fingerprints of code or nothing, and one with a text | a [`Fact`] |
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use mesh_protocol::thunk::Usage;
-use mesh_protocol::time::Span;
-
-use crate::model::fact::{Evidence, Fact, HostDependency};
+use crate::model::fact::{Fact, HostDependency};
 use crate::model::listing::Names;
-use crate::model::observation::{Observation, Observations};
-use crate::model::observed::{Narrowing, Observed};
 
 /// Path that a command accesses when a new section begins. Nothing is there.
 pub const SECTION_MARK: &str = "/.mesh/section";
 
 const DIRECTORY: &str = "/.mesh";
 const FACT: &str = "/.mesh/team/";
-const USAGE: &str = "/.mesh/team/usage\n\n";
-const NARROWING: &str = "/.mesh/narrow/";
-
-/// Kinds of the facts about host dependencies, in the order of these.
+/// Kinds of the facts about host dependencies.
 const DEPENDENCIES: [(HostDependency, &str); 7] = [
     (HostDependency::Path, "path"),
     (HostDependency::Home, "home"),
@@ -108,119 +95,30 @@ pub(crate) fn sends_facts(script: &OsStr) -> bool {
     memchr::memmem::find(script.as_bytes(), FACT.as_bytes()).is_some()
 }
 
-pub(crate) fn encode_fact(fact: &Fact) -> OsString {
-    let (kind, scope, text): (&str, &str, OsString) = match fact {
-        Fact::Depends(dependency, evidence) => {
-            (DEPENDENCIES[*dependency as usize].1, "", evidence.to_string().into())
-        }
-        Fact::Loaded(path) => ("loaded", "", path.into()),
-        Fact::Read(path) => ("read", "", path.into()),
-        Fact::Wanted(path) => ("wanted", "", path.into()),
-        Fact::Word(path) => ("word", "", path.into()),
-        Fact::Python => ("python", "", OsString::new()),
-        Fact::Ran(path) => ("ran", "", path.into()),
-        Fact::Probed => ("probed", "", OsString::new()),
-        Fact::Variable(name) => ("variable", "", name.into()),
-        Fact::VariablesSeen => ("variables-seen", "", OsString::new()),
-        Fact::AnyVariable => ("any-variable", "", OsString::new()),
-        Fact::Environment(key, values) => ("environment", "", format!("{key} {values}").into()),
-        Fact::Wrote(path) => ("wrote", "", path.into()),
-        Fact::Steady => ("steady", "", OsString::new()),
-        Fact::Declared => ("declared", "", OsString::new()),
-        Fact::Left(path, content) => {
-            ("left", &content.map_or_default(|it| it.to_string()), path.into())
-        }
-        Fact::Code(path, uses) => {
-            let words = uses.iter().map(|fingerprint| format!("{fingerprint:x}"));
-            ("code", &Vec::from_iter(words).join(" "), path.into())
-        }
-        Fact::Date(code) => ("date", "", code.into()),
-        Fact::Followed => ("followed", "", OsString::new()),
-        Fact::Inspected(path) => ("inspected", "", path.into()),
-    };
-    let mut mark = OsString::from(format!("{FACT}{kind}\n{scope}\n"));
-    mark.push(text);
-    mark
-}
-
-pub(crate) fn decode_fact(mark: &OsStr) -> Option<Fact> {
+/// Splits the mark of a fact into its kind, its scope and its text.
+pub(super) fn parts_of(mark: &OsStr) -> Option<(&str, &str, &OsStr)> {
     let mut lines = mark.as_bytes().strip_prefix(FACT.as_bytes())?.splitn(3, |it| *it == b'\n');
-    let kind = lines.next()?;
-    let scope = lines.next()?;
-    let text = lines.next()?;
-    let path = || PathBuf::from(OsStr::from_bytes(text));
-    let string = |bytes| String::from_utf8_lossy(bytes).into_owned();
+    let mut line = || str::from_utf8(lines.next()?).ok();
+    Some((line()?, line()?, OsStr::from_bytes(lines.next()?)))
+}
+
+/// Returns the fact that an access to this path reports. All others are found by the recorder alone.
+pub(crate) fn decode_fact(mark: &OsStr) -> Option<Fact> {
+    let (kind, scope, text) = parts_of(mark)?;
+    let string = || text.to_string_lossy().into_owned();
     Some(match kind {
-        b"loaded" => Fact::Loaded(path()),
-        b"read" => Fact::Read(path()),
-        b"wanted" => Fact::Wanted(path()),
-        b"word" => Fact::Word(path()),
-        b"python" => Fact::Python,
-        b"ran" => Fact::Ran(path()),
-        b"probed" => Fact::Probed,
-        b"variable" => Fact::Variable(string(text)),
-        b"variables-seen" => Fact::VariablesSeen,
-        b"any-variable" => Fact::AnyVariable,
-        b"environment" => {
-            let (key, values) = str::from_utf8(text).ok()?.split_once(' ')?;
-            Fact::Environment(key.parse().ok()?, values.parse().ok()?)
-        }
-        b"wrote" => Fact::Wrote(path()),
-        b"left" => Fact::Left(path(), string(scope).parse().ok()),
-        b"code" => {
-            let decode = |word| u64::from_str_radix(word, 16).ok();
-            let words = string(scope);
-            let uses: Option<_> = words.split(' ').map(decode).collect();
-            uses.map_or_else(|| Fact::Inspected(path()), |uses| Fact::Code(path(), uses))
-        }
-        b"date" => Fact::Date(string(text)),
-        b"followed" => Fact::Followed,
-        b"inspected" => Fact::Inspected(path()),
-        b"steady" => Fact::Steady,
-        b"declared" => Fact::Declared,
-        _ => {
-            let (dependency, _) = DEPENDENCIES.iter().find(|it| it.1.as_bytes() == kind)?;
-            Fact::Depends(*dependency, Evidence::Reported(string(text)))
-        }
+        "variable" => Fact::Variable(string()),
+        "variables-seen" => Fact::VariablesSeen,
+        "any-variable" => Fact::AnyVariable,
+        "code" => match scope.split(' ').map(|it| u64::from_str_radix(it, 16)).collect() {
+            Ok(uses) => Fact::Code(text.into(), uses),
+            Err(_) => Fact::Inspected(text.into()),
+        },
+        "date" => Fact::Date(string()),
+        "followed" => Fact::Followed,
+        "inspected" => Fact::Inspected(text.into()),
+        _ => Fact::Depends(DEPENDENCIES.iter().find(|it| it.1 == kind)?.0, text.into()),
     })
-}
-
-/// Returns the mark of a usage, unless that is unknown. All such marks have the same length.
-pub(crate) fn encode_usage(usage: Usage) -> Option<OsString> {
-    let mark = format!("{USAGE}{:020} {:020}", usage.wall_time.us(), usage.cpu_time.us());
-    (usage != Usage::default()).then(|| mark.into())
-}
-
-pub(crate) fn decode_usage(mark: &[u8]) -> Option<Usage> {
-    let (wall, cpu) = str::from_utf8(mark.strip_prefix(USAGE.as_bytes())?).ok()?.split_once(' ')?;
-    let span = |text: &str| text.parse().ok().map(Span::from_us);
-    Some(Usage { wall_time: span(wall)?, cpu_time: span(cpu)?, ..Usage::default() })
-}
-
-pub(super) fn encode_narrowing(path: &OsStr, narrowing: Narrowing) -> OsString {
-    let digest = narrowing.0.map_or_default(|it| it.to_string());
-    [format!("{NARROWING}{digest}").as_ref(), path].into_iter().collect()
-}
-
-pub(super) fn decode_narrowing(mark: &OsStr) -> Option<(OsString, Narrowing)> {
-    let rest = mark.as_bytes().strip_prefix(NARROWING.as_bytes())?;
-    let (digest, path) = rest.split_at(rest.iter().position(|byte| *byte == b'/')?);
-    let digest =
-        if digest.is_empty() { None } else { Some(str::from_utf8(digest).ok()?.parse().ok()?) };
-    Some((OsStr::from_bytes(path).into(), Narrowing(digest)))
-}
-
-/// Returns the observations, with each fact as that of an absent mark.
-pub(crate) fn encode_observed(observed: &Observed) -> Observations {
-    let mut all = observed.seen.clone();
-    all.extend(observed.facts.iter().map(|fact| (encode_fact(fact), Observation::Absent)));
-    all
-}
-
-pub(super) fn decode_observed(mut seen: Observations) -> Observed {
-    let facts = seen.keys().filter_map(|path| decode_fact(path)).collect();
-    seen.retain(|path, _| !is_fact(path));
-    Observed { seen, facts }
 }
 
 #[cfg(test)]
@@ -228,46 +126,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn facts_have_their_released_marks() {
-        let evidence = Evidence::Reported("a.py uses\nHOME".to_owned());
-        for (fact, mark) in [
-            (Fact::Depends(HostDependency::Home, evidence), "/.mesh/team/home\n\na.py uses\nHOME"),
-            (Fact::Loaded("/a".into()), "/.mesh/team/loaded\n\n/a"),
-            (Fact::Read("/a".into()), "/.mesh/team/read\n\n/a"),
-            (Fact::Wanted("/a".into()), "/.mesh/team/wanted\n\n/a"),
-            (Fact::Word("/a".into()), "/.mesh/team/word\n\n/a"),
-            (Fact::Code("/a".into(), vec![255, 0]), "/.mesh/team/code\nff 0\n/a"),
-            (Fact::Left("/a".into(), None), "/.mesh/team/left\n\n/a"),
-            (Fact::Python, "/.mesh/team/python\n\n"),
+    fn a_program_reports_only_the_facts_of_drivers() {
+        for (mark, fact) in [
+            (
+                "home\n\na.py uses HOME",
+                Some(Fact::Depends(HostDependency::Home, "a.py uses HOME".into())),
+            ),
+            ("code\nff 0\n/a", Some(Fact::Code("/a".into(), vec![255, 0]))),
+            ("code\nx\n/a", Some(Fact::Inspected("/a".into()))),
+            ("steady\n\n", None),
+            ("declared\n\n", None),
         ] {
-            assert_eq!(encode_fact(&fact), mark);
-            assert_eq!(decode_fact(mark.as_ref()), Some(fact));
+            assert_eq!(decode_fact(format!("{FACT}{mark}").as_ref()), fact);
         }
-        assert!(DEPENDENCIES.iter().enumerate().all(|(at, it)| it.0 as usize == at));
-    }
-
-    #[test]
-    fn no_mark_remains_among_decoded_observations() {
-        let observed = Observed {
-            seen: [("/a".into(), Observation::Absent)].into(),
-            facts: [Fact::Python].into(),
-        };
-        let mut stored = encode_observed(&observed);
-        stored.insert("/.mesh/team/later\n\n".into(), Observation::Absent);
-        assert_eq!(decode_observed(stored), observed);
-    }
-
-    #[test]
-    fn a_usage_is_an_absent_fact_of_an_unknown_kind() {
-        let usage = Usage {
-            wall_time: Span::from_us(u64::MAX),
-            cpu_time: Span::from_us(7),
-            ..Usage::default()
-        };
-        let mark = encode_usage(usage).unwrap();
-        assert_eq!(decode_usage(mark.as_bytes()), Some(usage));
-        assert!(is_fact(&mark));
-        assert_eq!(decode_fact(&mark), None);
-        assert_eq!(Observation::of(mark.as_ref()), Observation::Absent);
     }
 }

@@ -1,6 +1,6 @@
-//! Codecs of released formats. Only they know invented paths, and read the text of a reason.
+//! Stored formats, and the messages of test drivers.
 
 pub(crate) mod marks;
+mod migrate;
 pub(crate) mod objects;
-mod reasons;
 pub(crate) mod report;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use mesh_protocol::disclosure::{
     Environment, ROOT_VARIABLE, is_mentioned, is_of_session, leads_to_service,
@@ -10,6 +11,7 @@ use mesh_protocol::disclosure::{
 use mesh_store::privacy::{Inquiry, Naming, Owners};
 use serde::Serialize;
 
+use super::action::Action;
 use super::block::InputBlock;
 
 /// Umask of commands with a fixed environment.
@@ -35,6 +37,9 @@ pub struct RecordedCommand {
     /// Names of further programs whose results depend only on their files and variables.
     #[serde(skip)]
     pub repeatable: Vec<String>,
+    /// Set if it is an action, which has a tree instead of the files of its directory.
+    #[serde(skip)]
+    pub action: Option<Arc<Action>>,
 }
 
 impl RecordedCommand {
@@ -91,6 +96,34 @@ impl RecordedCommand {
             listed: Vec::new(),
             input: None,
             repeatable: Vec::new(),
+            action: None,
+        }
+    }
+
+    /// Returns an action as a command of the workspace from which its client has taken its inputs.
+    pub fn of_action(action: Arc<Action>, workspace: &Path) -> Self {
+        let of_image = action.image.iter().flat_map(|it| &it.environment);
+        let variables =
+            of_image.chain(&action.environment).map(|(name, it)| (name.into(), it.into()));
+        let words = Vec::from_iter(action.words.iter().map(OsString::from));
+        Self {
+            directory: workspace.to_owned(),
+            environment: variables.collect(),
+            compares_times: false,
+            // They come from the files of a project, and so release no private file.
+            listed: words.clone(),
+            words,
+            input: None,
+            repeatable: Vec::new(),
+            action: Some(action),
+        }
+    }
+
+    /// Returns the words by which people know it.
+    pub fn label(&self) -> Vec<String> {
+        match &self.action {
+            Some(action) => vec![action.label.clone()],
+            None => self.words.iter().map(|it| it.to_string_lossy().into_owned()).collect(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Facts about a run that no observation of a file has. They decide whether another member may reuse its result.
 
 use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
 use mesh_protocol::name::Digest;
@@ -8,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::nondeterminism::Code;
+use super::text::Text;
 
 /// Property that a member must have in common with the one that ran a command. The order is part of released formats.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Error, Serialize, Deserialize)]
@@ -109,28 +111,31 @@ pub enum Evidence {
     /// No file shows why a test was skipped.
     #[error("it was skipped")]
     Skipped,
-    /// A test driver or a released format has only this text.
-    #[error("{0}")]
-    Reported(String),
 }
 
-/// A fact about a command that no observation of a file has.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+impl From<Evidence> for Text {
+    fn from(evidence: Evidence) -> Self {
+        evidence.to_string().into()
+    }
+}
+
+/// A fact about a command that no observation of a file has. The order of the variants is part of stored formats.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub(crate) enum Fact {
     /// A host dependency, and the evidence.
-    Depends(HostDependency, Evidence),
+    Depends(HostDependency, Text),
     /// A file was executed, or loaded as a library.
-    Loaded(PathBuf),
+    Loaded(#[serde(with = "bytes_of_path")] PathBuf),
     /// A file was opened in another way.
-    Read(PathBuf),
+    Read(#[serde(with = "bytes_of_path")] PathBuf),
     /// A path in the home or in `PATH` was looked up. An observation has only the first step that is missing.
-    Wanted(PathBuf),
+    Wanted(#[serde(with = "bytes_of_path")] PathBuf),
     /// A program has this path of the project in an argument.
-    Word(PathBuf),
+    Word(#[serde(with = "bytes_of_path")] PathBuf),
     /// Python has run.
     Python,
     /// A program or a script was executed, and nobody has watched its use of randomness and time.
-    Ran(PathBuf),
+    Ran(#[serde(with = "bytes_of_path")] PathBuf),
     /// The probe has watched a process of Python to its end, and has seen neither.
     Probed,
     /// Python or a shell has looked for this variable, or with `*`, Python at all variables.
@@ -142,23 +147,55 @@ pub(crate) enum Fact {
     /// Key of the command without its environment, and the stored fingerprints of that environment.
     Environment(Digest, Digest),
     /// A test has created or replaced this file.
-    Wrote(PathBuf),
+    Wrote(#[serde(with = "bytes_of_path")] PathBuf),
     /// The run gave no sign of randomness, of the clock or of the state of the machine. A stored result without this fact
     /// may rest on equal runs, which prove nothing.
     Steady,
     /// The call that made the result had declared it repeatable.
     Declared,
     /// A test has left a file with this content, or has removed it.
-    Left(PathBuf, Option<Digest>),
+    Left(#[serde(with = "bytes_of_path")] PathBuf, Option<Digest>),
     /// A test driver has seen uses of the code with these fingerprints in a source.
-    Code(PathBuf, Vec<u64>),
+    Code(#[serde(with = "bytes_of_path")] PathBuf, Vec<u64>),
     /// It has reported all such uses of its section.
     Followed,
     /// The sources at or below this path were used in other ways too.
-    Inspected(PathBuf),
+    Inspected(#[serde(with = "bytes_of_path")] PathBuf),
     /// The code with this description has asked for the date in a test, or may have done so.
     Date(String),
 }
 
 /// The facts about one run, or about a section of it.
 pub(crate) type Facts = BTreeSet<Fact>;
+
+impl Fact {
+    /// Returns a fact with other paths, unless it concerns only the machine that has found it, or a path has no counterpart.
+    pub(crate) fn relocated(&self, to: impl Fn(&OsStr) -> Option<OsString>) -> Option<Self> {
+        let path = |it: &PathBuf| to(it.as_os_str()).map(PathBuf::from);
+        Some(match self {
+            Self::Variable(_) | Self::Followed | Self::Probed => self.clone(),
+            Self::Ran(file) => Self::Ran(path(file)?),
+            Self::Code(file, uses) => Self::Code(path(file)?, uses.clone()),
+            Self::Inspected(file) => Self::Inspected(path(file)?),
+            Self::Left(file, content) => Self::Left(path(file)?, *content),
+            Self::Date(code) => Self::Date(to(code.as_ref())?.to_string_lossy().into_owned()),
+            _ => return None,
+        })
+    }
+}
+
+/// Serde refuses a path that is not UTF-8, but not its bytes.
+mod bytes_of_path {
+    use std::ffi::OsString;
+    use std::path::{Path, PathBuf};
+
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(path: &Path, to: S) -> Result<S::Ok, S::Error> {
+        path.as_os_str().serialize(to)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<PathBuf, D::Error> {
+        OsString::deserialize(from).map(PathBuf::from)
+    }
+}

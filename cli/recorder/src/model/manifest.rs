@@ -2,12 +2,13 @@
 
 use mesh_protocol::name::Digest;
 use mesh_protocol::thunk::Usage;
+use serde::{Deserialize, Serialize};
 
 use super::change::Changes;
 use super::observed::Observed;
 
 /// One result of a command.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Manifest {
     /// Digest of its observations in the directories of the system.
     pub(crate) system: Digest,

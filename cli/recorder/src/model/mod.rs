@@ -15,6 +15,7 @@ pub(crate) mod observation;
 pub(crate) mod observed;
 pub(crate) mod only_here;
 pub(crate) mod places;
+pub(crate) mod report;
 pub(crate) mod reuse_reason;
 pub(crate) mod system;
 pub(crate) mod text;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 
 use mesh_protocol::name::Digest;
+use serde::{Deserialize, Serialize};
 
 use super::fact::Facts;
 use super::listing::DIRECTORY;
@@ -12,7 +13,7 @@ use super::observation::{Access, Observation, Observations};
 use super::uncacheable::Uncacheable;
 
 /// The observations of a run, and the facts about it.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Observed {
     pub(crate) seen: Observations,
     pub(crate) facts: Facts,
@@ -39,7 +40,7 @@ impl From<Observations> for Observed {
 }
 
 /// Part of the trace of a command that runs several groups of tests.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Section {
     pub(crate) paths: BTreeSet<OsString>,
     /// The paths of which it needs less than the whole run has observed.
@@ -52,7 +53,7 @@ pub(crate) struct Section {
 }
 
 /// The rest of an observation without the accesses that do not matter: no time, and only the names with this digest.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Narrowing(pub(crate) Option<Digest>);
 
 impl Narrowing {

@@ -8,7 +8,7 @@ use std::path::{Component, Path, PathBuf};
 
 use mesh_protocol::disclosure::{Environment, ROOT_VARIABLE};
 
-use super::fact::HostDependency;
+use super::fact::{Fact, Facts, HostDependency};
 
 /// A directory that differs between members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -129,6 +129,16 @@ impl Places {
             }
         }
         encoded
+    }
+
+    /// Replaces the places in a fact, if other members have a use for it.
+    pub(crate) fn encode_fact(&self, fact: &Fact) -> Option<Fact> {
+        fact.relocated(|text| Some(OsString::from_vec(self.encode(text))))
+    }
+
+    /// Replaces the placeholders in facts. Returns nothing if this member lacks a place, or must not be told such a fact.
+    pub(crate) fn decode_facts(&self, facts: &Facts) -> Option<Facts> {
+        facts.iter().map(|it| it.relocated(|text| self.decode(text.as_bytes()))).collect()
     }
 
     /// Replaces each placeholder by this member's place. Returns nothing if it lacks one.

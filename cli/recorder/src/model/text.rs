@@ -1,7 +1,35 @@
 //! Texts of other members, and words in scripts.
 
+use std::ffi::OsStr;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
 /// Maximum length of the text of another member, in characters.
 const CHARS_MAX: usize = 500;
+
+/// A path, a name or a message for people. It is safe for a terminal, whichever member has chosen it.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(from = "String")]
+pub struct Text(String);
+
+impl<T: AsRef<OsStr>> From<T> for Text {
+    fn from(text: T) -> Self {
+        Self(printable(&text.as_ref().to_string_lossy()))
+    }
+}
+
+impl PartialEq<&str> for Text {
+    fn eq(&self, other: &&str) -> bool {
+        self.0 == *other
+    }
+}
+
+impl fmt::Display for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 /// Makes the text of another member safe for a terminal.
 pub(crate) fn printable(text: &str) -> String {

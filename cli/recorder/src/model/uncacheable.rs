@@ -1,26 +1,20 @@
 //! Reasons why the result of a command must not be reused.
+//!
+//! A stored report has the position of its reason, so new variants follow the stored ones.
 
-use std::path::PathBuf;
-
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::nondeterminism::Nondeterminism;
 use super::system::UPTIME;
+use super::text::Text;
 
 /// Reason why a command has to run again, although its known inputs are the same.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
-#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error, Serialize, Deserialize)]
 pub enum Uncacheable {
     /// Its result is valid, but the next run may have another one.
     #[error("{0}")]
     Nondeterministic(Nondeterminism),
-    /// It has run the programs with these names, whose use of randomness and time mesh cannot see.
-    #[error(
-        "{} may use the clock or randomness; if not, add --repeatable, or put repeatable = {:?} under [build] in .mesh.toml",
-        .0.join(" or "),
-        .0
-    )]
-    Undeclared(Vec<String>),
     /// It has run on another member, whose sandbox cannot imitate this machine for it.
     #[error("{0}")]
     Sandbox(SandboxLimit),
@@ -74,7 +68,7 @@ pub enum Uncacheable {
     Connection,
     /// It connected to the peer with this description, such as the path of a socket.
     #[error("it made a connection to {0}")]
-    ConnectionTo(String),
+    ConnectionTo(Text),
     /// It may have synchronised with another program.
     #[error("it made a lock on a file")]
     Lock,
@@ -83,7 +77,7 @@ pub enum Uncacheable {
     Namespace,
     /// It made the system call with this description, whose effects are unknown.
     #[error("it made {0}")]
-    UnmodelledCall(String),
+    UnmodelledCall(Text),
     /// It addressed a process that is not its own.
     #[error("it affected another process, or looked whether it runs")]
     AffectedProcess,
@@ -92,25 +86,25 @@ pub enum Uncacheable {
     InspectedProcess,
     /// It named one of its descriptors through a link.
     #[error("it reached {0} indirectly")]
-    IndirectDescriptor(PathBuf),
+    IndirectDescriptor(Text),
     /// It asked for a file of the kernel that may come and go.
     #[error("it looked for {0}")]
-    VolatileLookup(PathBuf),
+    VolatileLookup(Text),
     /// It read the current state of the system.
     #[error("it read {0}, which changes")]
-    VolatileRead(PathBuf),
+    VolatileRead(Text),
     /// It changed a file of the kernel.
     #[error("it changed {0}")]
-    VolatileChange(PathBuf),
+    VolatileChange(Text),
     /// It opened a device, a pipe or a socket.
     #[error("it opened {0}")]
-    SpecialInput(PathBuf),
+    SpecialInput(Text),
     /// It ran a program that prints the time, the load or something random.
     #[error("the output of {0} is a new one each time")]
-    VolatileProgram(String),
+    VolatileProgram(Text),
     /// It ran a program that compares something with the clock.
     #[error("the result of {0} depends on the current time")]
-    RelativeDate(String),
+    RelativeDate(Text),
     /// A compiler has loaded the time zone.
     #[error("the compiler may write a date")]
     CompilerDate,
@@ -119,52 +113,60 @@ pub enum Uncacheable {
     TimeZone,
     /// A tool of a build has started an unknown program.
     #[error("it started {0}, which may use the clock")]
-    UnknownHelper(String),
+    UnknownHelper(Text),
     /// Another program has changed one of its inputs.
     #[error("{0} changed meanwhile")]
-    ChangedMeanwhile(PathBuf),
+    ChangedMeanwhile(Text),
     /// One of its new directories has a foreign entry.
     #[error("another program created {0} meanwhile")]
-    CreatedMeanwhile(PathBuf),
+    CreatedMeanwhile(Text),
     /// One of its files may contain the work of another command.
     #[error("another command changed {0} at the same time")]
-    Contested(PathBuf),
+    Contested(Text),
     /// It added to a file that it had not written.
     #[error("it appended to {0}, as others may")]
-    Appended(PathBuf),
+    Appended(Text),
     /// It moved a directory whose content is unknown.
     #[error("it moved the directory {0}")]
-    MovedDirectory(PathBuf),
+    MovedDirectory(Text),
     /// It changed or created a file with hard links.
     #[error("{0} has several names")]
-    HardLink(PathBuf),
+    HardLink(Text),
     /// A file has attributes that are not stored.
     #[error("{0} has extended attributes")]
-    ExtendedAttributes(PathBuf),
+    ExtendedAttributes(Text),
     /// This directory determines the permissions of new files.
     #[error("{0} has a default access control list")]
-    DefaultAcl(PathBuf),
+    DefaultAcl(Text),
     /// It created a device, a pipe or a socket.
     #[error("it left {0}, which is no file")]
-    SpecialOutput(PathBuf),
+    SpecialOutput(Text),
     /// A file has holes, which would be stored as zeros.
     #[error("{0} is a sparse file")]
-    SparseFile(PathBuf),
+    SparseFile(Text),
     /// A write may have failed unseen.
     #[error("the disk of {0} is almost full")]
-    DiskAlmostFull(PathBuf),
+    DiskAlmostFull(Text),
     /// Its changes exceed this limit.
     #[error("it changed more than {0} files")]
     TooManyChanges(usize),
     /// One of its files could not be stored, because of this error.
     #[error("{0}: {1}")]
-    Unreadable(PathBuf, String),
+    Unreadable(Text, Text),
     /// The store or the build has returned this error.
     #[error("{0}")]
-    Failed(String),
-    /// A released format or interface has only this text, for which no variant is known.
+    Failed(Text),
+    /// A build, a sandbox or a migrated report has given this explanation.
     #[error("{0}")]
-    Reported(String),
+    Reported(Text),
+    /// It has run the programs with these names, whose use of randomness and time mesh cannot see.
+    #[error(
+        "{} may use the clock or randomness; if not, add --repeatable, or put repeatable = {:?} under [build] in .mesh.toml",
+        .0.join(" or "),
+        .0
+    )]
+    #[serde(skip)]
+    Undeclared(Vec<String>),
 }
 
 impl Uncacheable {
@@ -173,7 +175,7 @@ impl Uncacheable {
     pub(crate) fn applies_to_actions(&self) -> bool {
         use SandboxLimit::{InodeDetails, MachineProgram, UnknownOrder};
         // Bazel runs ps(1) beside each test. An action has no terminal anywhere, and gets the uptime from its recorder.
-        let is_usual = |path: &PathBuf| ["/dev/tty", "/proc", UPTIME].iter().any(|it| path == *it);
+        let is_usual = |path: &Text| ["/dev/tty", "/proc", UPTIME].iter().any(|it| path == it);
         !matches!(self, Self::VolatileRead(path) if is_usual(path))
             && !matches!(
                 self,
@@ -190,27 +192,26 @@ impl Uncacheable {
 }
 
 /// Reason why a command may do something else in a sandbox than on the requester's machine.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
-#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error, Serialize, Deserialize)]
 pub enum SandboxLimit {
     /// It is nondeterministic, and a memo may know its thunk.
     #[error("it depends on chance or on the time")]
     NeedsOwnRun,
     /// This program drew random bytes, which the worker must not know.
     #[error("{0} may make a secret key")]
-    SecretKey(String),
+    SecretKey(Text),
     /// It read a file that describes the machine.
     #[error("it read {0}")]
-    MachineFile(PathBuf),
+    MachineFile(Text),
     /// It ran a program that does so.
     #[error("{0} describes the machine")]
-    MachineProgram(String),
+    MachineProgram(Text),
     /// It ran a program that reads inode numbers or similar details.
     #[error("{0} looks closely at files")]
-    InodeDetails(String),
+    InodeDetails(Text),
     /// The requester is root, and the user of the sandbox is not.
     #[error("it needs the rights of root for {0}")]
-    NeedsRoot(PathBuf),
+    NeedsRoot(Text),
     /// A sandbox has only one user.
     #[error("it changed an owner, or extended attributes")]
     Owner,
@@ -222,19 +223,19 @@ pub enum SandboxLimit {
     OldListingCall,
     /// It listed a directory to which it had added entries.
     #[error("it listed {0}, whose order is unknown")]
-    UnknownOrder(PathBuf),
+    UnknownOrder(Text),
     /// It changed a copy that differs from its original.
     #[error("it changed {0}, which has unusual permissions or several names")]
-    UnusualFile(PathBuf),
+    UnusualFile(Text),
     /// Hard links are separate files in a sandbox.
     #[error("it used several names of {0}")]
-    SeveralNames(PathBuf),
+    SeveralNames(Text),
     /// It used a file that the requester does not have.
     #[error("it used {0} of the sandbox")]
-    OwnFile(PathBuf),
+    OwnFile(Text),
     /// A file could not be fetched, because of this error.
     #[error("{0} did not arrive: {1}")]
-    NotSupplied(PathBuf, String),
+    NotSupplied(Text, Text),
 }
 
 impl From<Nondeterminism> for Uncacheable {

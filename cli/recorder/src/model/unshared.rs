@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use mesh_protocol::disclosure::Withheld;
 use thiserror::Error;
 
-use super::fact::{Evidence, HostDependency};
+use super::fact::HostDependency;
 use super::only_here::OnlyHere;
-use super::text::printable;
+use super::text::{Text, printable};
 
 /// Reason why a result stays on this machine, or why that of another member does not apply.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -38,7 +38,7 @@ impl Display for Unshared {
 pub enum Refusal {
     /// It depends on a property that differs here.
     #[error("depends on {0}: {1}")]
-    Depends(HostDependency, Evidence),
+    Depends(HostDependency, Text),
     /// One of its inputs differs here.
     #[error("is for other files: {0} {1}")]
     Differs(PathBuf, Difference),
@@ -144,7 +144,7 @@ pub enum Unshareable {
     Failed(String),
     /// The other member has published only this text.
     #[error("{0}")]
-    Reported(String),
+    Reported(Text),
 }
 
 impl Unshareable {

@@ -101,12 +101,12 @@ impl Collector<'_> {
     /// Adds everything in a new directory.
     fn add_entries(&mut self, directory: &Path) -> Result<(), Uncacheable> {
         let failed =
-            |error: io::Error| Uncacheable::Unreadable(directory.into(), error.to_string());
+            |error: io::Error| Uncacheable::Unreadable(directory.into(), error.to_string().into());
         let own = Own::of_new_entry();
         for entry in fs::read_dir(directory).map_err(failed)? {
             let path = entry.map_err(failed)?.path();
             if !self.is_creator(&path) {
-                return Err(Uncacheable::CreatedMeanwhile(path));
+                return Err(Uncacheable::CreatedMeanwhile(path.into()));
             }
             let found = fs::symlink_metadata(&path).map_err(failed)?;
             let change = self.state(&path, &found, &own)?;
@@ -127,8 +127,9 @@ impl Collector<'_> {
     }
 
     fn state(&self, path: &Path, found: &Metadata, own: &Own) -> Result<Change, Uncacheable> {
-        let failed =
-            |error: &dyn std::fmt::Display| Uncacheable::Unreadable(path.into(), error.to_string());
+        let failed = |error: &dyn std::fmt::Display| {
+            Uncacheable::Unreadable(path.into(), error.to_string().into())
+        };
         let kind = found.file_type();
         if has_attributes(path) {
             return Err(Uncacheable::ExtendedAttributes(path.into()));

@@ -134,7 +134,7 @@ impl DependencyFinder {
     }
 
     fn depend_on(&mut self, dependency: HostDependency, evidence: Evidence) {
-        self.facts.push(Fact::Depends(dependency, evidence));
+        self.facts.push(Fact::Depends(dependency, evidence.into()));
     }
 
     /// Returns a path as a message to another member has it.
@@ -263,7 +263,12 @@ impl DependencyFinder {
             {
                 self.depend_on_environment(&Evidence::NotSearched(shown.clone()));
             }
-            self.search(thread, language, &String::from_utf8_lossy(&text), &Code::File(shown));
+            self.search(
+                thread,
+                language,
+                &String::from_utf8_lossy(&text),
+                &Code::File(shown.into()),
+            );
         }
     }
 
@@ -281,7 +286,7 @@ impl DependencyFinder {
         }
         self.search_variables(
             |name| loaded.words.iter().any(|word| word == name),
-            &Code::File(shown),
+            &Code::File(shown.into()),
         );
         self.facts.push(Fact::Loaded(file.to_owned()));
         let process = self.process(thread);
@@ -301,7 +306,7 @@ impl DependencyFinder {
     fn search_variables(&mut self, is_used: impl Fn(&str) -> bool, code: &Code) {
         let used = self.variables.iter().zip(&self.of_variables).filter(|(name, _)| is_used(name));
         let facts = used.map(|(name, dependency)| {
-            Fact::Depends(*dependency, Evidence::Uses(code.clone(), name.clone()))
+            Fact::Depends(*dependency, Evidence::Uses(code.clone(), name.clone()).into())
         });
         self.facts.extend(facts);
     }
@@ -348,7 +353,12 @@ impl DependencyFinder {
         }
         if let Some(language) = language.filter(|_| interpreter.is_none()) {
             for word in words.iter().filter(|word| !Path::new(word).is_absolute()) {
-                self.search(pid, language, &word.to_string_lossy(), &Code::Argument(name.clone()));
+                self.search(
+                    pid,
+                    language,
+                    &word.to_string_lossy(),
+                    &Code::Argument(name.clone().into()),
+                );
             }
         }
         self.check_words(&name, words);

@@ -18,7 +18,6 @@ use super::replacing::Replaced;
 use super::supply::Supply;
 use crate::model::fact::{Fact, Facts};
 use crate::model::listing::{DIRECTORY, Entries, FILE, Names, digest_of, entries_of};
-
 use crate::model::observation::{Access, Contents, Observation, Status};
 use crate::model::observed::{Observed, Section};
 use crate::model::system::{self, Effect};
@@ -220,7 +219,7 @@ impl<S: Supply> FileTrace<S> {
         }
         for path in std::mem::take(&mut self.appended) {
             if self.is_own(&path) && path.exists() {
-                self.forbid_reuse(Uncacheable::Appended(path));
+                self.forbid_reuse(Uncacheable::Appended(path.into()));
             }
         }
         for (path, mut seen) in std::mem::take(&mut self.seen) {
@@ -240,7 +239,7 @@ impl<S: Supply> FileTrace<S> {
                     seen => seen.holds(&path, &*self.contents),
                 };
                 if !holds {
-                    self.forbid_reuse(Uncacheable::ChangedMeanwhile(path.clone()));
+                    self.forbid_reuse(Uncacheable::ChangedMeanwhile(path.clone().into()));
                 }
             } else if let Some(own) = self.own.get_mut(&path) {
                 seen = self.replaced.relax(&path, &seen, own).unwrap_or(seen);
@@ -280,7 +279,7 @@ impl<S: Supply> FileTrace<S> {
         };
         let is_directory = fs::symlink_metadata(&from).is_ok_and(|found| found.is_dir());
         if is_directory && !self.is_own(&from) {
-            return self.forbid_reuse(Uncacheable::MovedDirectory(from));
+            return self.forbid_reuse(Uncacheable::MovedDirectory(from.into()));
         }
         self.observe(&from, Access::Content, profile);
         if has_flags || is_directory {
@@ -305,7 +304,7 @@ impl<S: Supply> FileTrace<S> {
             Effect::Seen => Some(place),
             Effect::None => None,
             Effect::Volatile => {
-                self.forbid_reuse(Uncacheable::VolatileChange(place));
+                self.forbid_reuse(Uncacheable::VolatileChange(place.into()));
                 None
             }
         }
@@ -329,7 +328,7 @@ impl<S: Supply> FileTrace<S> {
                 let place = walk.into_path();
                 // The usual spellings arrive as paths of their process.
                 if system::is_open_file(&place) {
-                    self.forbid_reuse(Uncacheable::IndirectDescriptor(place.clone()));
+                    self.forbid_reuse(Uncacheable::IndirectDescriptor(place.clone().into()));
                 }
                 if process_at(&place).is_some_and(|process| !is_of_command(process)) {
                     self.forbid_reuse(Uncacheable::InspectedProcess);
@@ -365,7 +364,7 @@ impl<S: Supply> FileTrace<S> {
         }
         let done = act(self.supplier.as_mut()?, place);
         done.map_err(|error| {
-            self.forbid_reuse(SandboxLimit::NotSupplied(place.into(), error.to_string()))
+            self.forbid_reuse(SandboxLimit::NotSupplied(place.into(), error.to_string().into()))
         })
         .ok()
     }
@@ -507,14 +506,14 @@ impl<S: Supply> FileTrace<S> {
             && (is_entry && is_mount_point(&place) || !is_writable(&place, is_entry))
         {
             if user == 0 && self.is_own(&place) {
-                self.forbid_reuse(SandboxLimit::NeedsRoot(place.clone()));
+                self.forbid_reuse(SandboxLimit::NeedsRoot(place.clone().into()));
             }
             self.refused.insert(place.clone());
         }
         let before = Status::at(&place);
         // The other names keep the change, even if this one is gone in the end.
         if !is_entry && before.is_some_and(|it| it.kind == FILE && it.links > 1) {
-            self.forbid_reuse(Uncacheable::HardLink(place.clone()));
+            self.forbid_reuse(Uncacheable::HardLink(place.clone().into()));
         }
         if let Some(own) = self.own.get_mut(&place) {
             own.is_entry |= is_entry;
@@ -606,7 +605,7 @@ mod tests {
             files.check();
             assert_eq!(
                 files.require_cacheable().err(),
-                (!is_own).then_some(Uncacheable::ChangedMeanwhile(file))
+                (!is_own).then_some(Uncacheable::ChangedMeanwhile(file.into()))
             );
         }
     }

@@ -35,7 +35,7 @@ pub trait Host: Debug + Send + Sync {
 
     /// Returns the reason why the result must not be remembered after this system call.
     fn uncacheable(&self, call: &SystemCall) -> Option<Uncacheable> {
-        self.doubt(call).map(Uncacheable::Reported)
+        self.doubt(call).map(|it| Uncacheable::Reported(it.into()))
     }
 
     /// Returns the same as text, for hosts that do not implement [`Self::uncacheable`].

@@ -84,7 +84,7 @@ impl NondeterminismFinder {
         let program = interpreter.unwrap_or(spelled).file_name().unwrap_or_default();
         let program = program.to_string_lossy().into_owned();
         if randomness::asks_for_noise(&program, words) {
-            self.note(Nondeterminism::Noise(program.clone()));
+            self.note(Nondeterminism::Noise(program.clone().into()));
         }
         let mut before = self.processes.remove(&pid).unwrap_or_default();
         let file =
@@ -112,7 +112,7 @@ impl NondeterminismFinder {
     pub(super) fn use_new_time(&mut self, thread: Pid) {
         let Process { program, shows_times, .. } = self.process(thread).clone();
         if shows_times {
-            self.note(Nondeterminism::NewTime(program));
+            self.note(Nondeterminism::NewTime(program.into()));
         }
     }
 
@@ -121,7 +121,7 @@ impl NondeterminismFinder {
         let program = &self.process(thread).program;
         if randomness::makes_keys(program, bytes) {
             let program = program.clone();
-            self.note(Nondeterminism::Draw(program.clone()));
+            self.note(Nondeterminism::Draw(program.clone().into()));
             self.key_maker = Some(program);
         }
     }
@@ -139,7 +139,7 @@ impl NondeterminismFinder {
             self.draw(thread, u64::MAX);
             let program = self.process(thread).program.clone();
             if !randomness::opens_device_at_start(&program) {
-                self.note(Nondeterminism::Draw(program));
+                self.note(Nondeterminism::Draw(program.into()));
             }
         } else if RANDOM_FILES.iter().any(|file| place == *file) {
             self.note(Nondeterminism::RandomFile(place.into()));
@@ -161,8 +161,8 @@ impl NondeterminismFinder {
                 process.file = None;
                 self.facts.insert(Fact::Probed);
             }
-            Verdict::Drawn => self.note(Nondeterminism::Draw(program)),
-            Verdict::Clock => self.note(Nondeterminism::Clock(Code::Argument(program))),
+            Verdict::Drawn => self.note(Nondeterminism::Draw(program.into())),
+            Verdict::Clock => self.note(Nondeterminism::Clock(Code::Argument(program.into()))),
         }
     }
 

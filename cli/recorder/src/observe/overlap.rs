@@ -143,7 +143,8 @@ impl Claims {
 
     /// Returns the reason why the files of the command may contain the work of another one.
     pub(crate) fn uncacheable(&self) -> Option<Uncacheable> {
-        let contested = self.0.lock().contested.clone().map(Uncacheable::Contested);
+        let contested =
+            self.0.lock().contested.as_ref().map(|it| Uncacheable::Contested(it.into()));
         contested.or_else(|| self.1.as_ref()?.uncacheable())
     }
 }

@@ -254,7 +254,7 @@ fn listen(
         trace.note_interruption(listener.take_interruption());
         if let Some(host) = host {
             if let Err(error) = host.admit(notification.pid, &notification.call) {
-                trace.files.forbid_reuse(Uncacheable::Failed(error.to_string()));
+                trace.files.forbid_reuse(Uncacheable::Failed(error.to_string().into()));
                 let _ = Pid::from_raw(notification.pid.cast_signed())
                     .map(|pid| kill_process(pid, Signal::KILL));
                 continue;

@@ -46,7 +46,7 @@ impl Outputs {
     fn on_event(&mut self, watch: i32, name: &OsStr) {
         match self.due.get_mut(&watch).and_then(|it| it.get_mut(name)) {
             Some((path, 0)) => {
-                _ = self.finding.get_or_insert(Uncacheable::ChangedMeanwhile(path.clone()))
+                _ = self.finding.get_or_insert(Uncacheable::ChangedMeanwhile(path.clone().into()))
             }
             Some((_, due)) => *due -= 1,
             None => {}
@@ -102,7 +102,7 @@ impl Queue {
 }
 
 fn unwatched(error: impl std::fmt::Display) -> Uncacheable {
-    Uncacheable::Failed(format!("cannot watch its outputs with inotify: {error}"))
+    Uncacheable::Failed(format!("cannot watch its outputs with inotify: {error}").into())
 }
 
 /// The watch over the outputs of one command. It lasts until this is dropped.

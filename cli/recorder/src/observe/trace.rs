@@ -192,7 +192,7 @@ impl<S: Supply> Trace<S> {
             SystemCall::Use(files) => files.iter().for_each(|file| self.use_open_file(file)),
             SystemCall::ChangeRoot => self.files.forbid_reuse(Uncacheable::Namespace),
             SystemCall::Final(what) => {
-                self.files.forbid_reuse(Uncacheable::UnmodelledCall(what.to_string()))
+                self.files.forbid_reuse(Uncacheable::UnmodelledCall(what.to_string().into()))
             }
         }
         self.imports.follow(&mut self.files, &mut self.profiles, pid, call);
@@ -253,14 +253,14 @@ impl<S: Supply> Trace<S> {
         if let Some(file) =
             self.kernel.as_mut().and_then(|it| it.lacking(self.files.with_content()))
         {
-            self.files.forbid_reuse(SandboxLimit::MachineFile(file));
+            self.files.forbid_reuse(SandboxLimit::MachineFile(file.into()));
         }
     }
 
     fn check_unique_names(&mut self) {
         // The name of a temporary file is of no use once the file is gone.
         if self.unique.values().any(|created| created.as_ref().is_none_or(|path| path.exists())) {
-            self.files.forbid_reuse(Uncacheable::VolatileProgram("mktemp".to_owned()));
+            self.files.forbid_reuse(Uncacheable::VolatileProgram("mktemp".into()));
         }
     }
 
@@ -302,7 +302,7 @@ impl<S: Supply> Trace<S> {
         } else if system::may_be_absent(&place)
             || access == Access::Content && place == *system::SHARED_MEMORY
         {
-            self.files.forbid_reuse(Uncacheable::VolatileLookup(place));
+            self.files.forbid_reuse(Uncacheable::VolatileLookup(place.into()));
         }
     }
 
@@ -347,7 +347,7 @@ impl<S: Supply> Trace<S> {
             Effect::None
                 if self.lacks_machine && !is_setting && system::is_about_machine(&place) =>
             {
-                return self.files.forbid_reuse(SandboxLimit::MachineFile(place));
+                return self.files.forbid_reuse(SandboxLimit::MachineFile(place.into()));
             }
             Effect::None if self.is_test => return,
             Effect::None => {
@@ -364,7 +364,7 @@ impl<S: Supply> Trace<S> {
                 return;
             }
             Effect::Volatile => {
-                return self.files.forbid_reuse(Uncacheable::VolatileRead(place));
+                return self.files.forbid_reuse(Uncacheable::VolatileRead(place.into()));
             }
             Effect::Seen => {}
         }
@@ -422,7 +422,7 @@ impl<S: Supply> Trace<S> {
                 self.files.observe(&place, Access::Kind, profile);
             }
             Ok(_) if self.files.is_own(&place) => {}
-            Ok(_) => self.files.forbid_reuse(Uncacheable::SpecialInput(place)),
+            Ok(_) => self.files.forbid_reuse(Uncacheable::SpecialInput(place.into())),
         }
     }
 
@@ -488,18 +488,18 @@ impl<S: Supply> Trace<S> {
         let reads_inode_details = kinds::reads_inode_details(&name, arguments.get(1))
             || profile.times == Times::OfAll && ["find", "ls"].contains(&&*name);
         if self.files.supplier().is_some() && reads_inode_details {
-            self.files.forbid_reuse(SandboxLimit::InodeDetails(name.clone()));
+            self.files.forbid_reuse(SandboxLimit::InodeDetails(name.clone().into()));
         }
         if self.files.supplier().is_some() && kinds::describes_machine(&name) {
-            self.files.forbid_reuse(SandboxLimit::MachineProgram(name.clone()));
+            self.files.forbid_reuse(SandboxLimit::MachineProgram(name.clone().into()));
         }
         if name == "mktemp" {
             self.unique.insert(pid, None);
         }
         if kinds::is_volatile(&name) && !(self.is_test && kinds::is_random(&name)) {
-            self.files.forbid_reuse(Uncacheable::VolatileProgram(name));
+            self.files.forbid_reuse(Uncacheable::VolatileProgram(name.into()));
         } else if randomness::compares_with_clock(&name, &words) {
-            self.files.forbid_reuse(Uncacheable::RelativeDate(name));
+            self.files.forbid_reuse(Uncacheable::RelativeDate(name.into()));
         }
     }
 
@@ -569,7 +569,7 @@ impl<S: Supply> Trace<S> {
         if !place.exists() {
             self.files.observe(&place, Access::Kind, Profile::NONE);
         } else if !peer.is_name_service() && !self.files.is_own(&place) {
-            self.files.forbid_reuse(Uncacheable::ConnectionTo(place.display().to_string()));
+            self.files.forbid_reuse(Uncacheable::ConnectionTo(place.display().to_string().into()));
         }
     }
 

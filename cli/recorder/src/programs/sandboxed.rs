@@ -87,12 +87,12 @@ fn sign_in(tools: &[&str], texts: &[String]) -> Option<Uncacheable> {
     tools.iter().find_map(|tool| {
         let name = (*tool).to_owned();
         match *tool {
-            "mktemp" => Some(Uncacheable::VolatileProgram(name)),
+            "mktemp" => Some(Uncacheable::VolatileProgram(name.into())),
             _ if randomness::asks_for_noise(tool, &words) => {
-                Some(Nondeterminism::Noise(name).into())
+                Some(Nondeterminism::Noise(name.into()).into())
             }
             _ => randomness::compares_with_clock(tool, &words)
-                .then_some(Uncacheable::RelativeDate(name)),
+                .then_some(Uncacheable::RelativeDate(name.into())),
         }
     })
 }
@@ -130,5 +130,5 @@ fn is_program(file: &Path) -> bool {
 }
 
 fn failed(error: impl ToString) -> Uncacheable {
-    Uncacheable::Failed(error.to_string())
+    Uncacheable::Failed(error.to_string().into())
 }

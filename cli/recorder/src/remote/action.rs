@@ -2,7 +2,6 @@
 //! Its changes become its outputs instead of being made here.
 
 use std::collections::{HashMap, HashSet};
-use std::ffi::OsString;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Component, Path, PathBuf};
 use std::process::ExitStatus;
@@ -23,13 +22,13 @@ use super::requester::Variables;
 use super::secrets::LeftBehind;
 use super::trees::Trees;
 use super::view::View;
-use crate::formats::report::Report;
 use crate::model::action::{ACTION_ROOT, Action, ActionEnd, ActionOutput};
 use crate::model::change::{Change, Changes};
 use crate::model::command::RecordedCommand;
 use crate::model::footprint::{Footprint, Use};
 use crate::model::observation::{Observation, Observations};
 use crate::model::only_here::OnlyHere;
+use crate::model::report::Report;
 use crate::model::system;
 use crate::model::uncacheable::Uncacheable;
 use crate::observe::options::{ItemStreams, RecordOptions, Role};
@@ -94,9 +93,13 @@ impl ActionPlanner {
     }
 
     /// Plans an action, and stores its thunk.
-    pub fn plan(&self, action: &Action) -> Result<RemoteCommand, OnlyHere> {
+    pub(crate) fn plan(
+        &self,
+        action: &Action,
+        command: &RecordedCommand,
+    ) -> Result<RemoteCommand, OnlyHere> {
         let Kind { planner, system, inputs } = self.kind_of(action);
-        let (mut command, sharing, sources) = self.command_of(action)?;
+        let ((sharing, sources), mut command) = (self.rules_for(action, command)?, command.clone());
         command.directory = Path::new(ACTION_ROOT).join(&action.directory).components().collect();
         let mut trees = Trees::of(&self.store, action, sources).map_err(OnlyHere::of_error)?;
         let mut view = View::default();
@@ -131,28 +134,19 @@ impl ActionPlanner {
         planner.complete(draft, &prediction)
     }
 
-    /// Returns an action as a command in the workspace, with the rules for its files, unless its variables stay here.
-    fn command_of(
+    /// Returns the rules for the files of an action, unless its variables stay here.
+    fn rules_for(
         &self,
         action: &Action,
-    ) -> Result<(RecordedCommand, Sharing, Arc<Sources>), OnlyHere> {
-        let of_image = action.image.iter().flat_map(|it| &it.environment);
-        let variables =
-            of_image.chain(&action.environment).map(|(name, it)| (name.into(), it.into()));
-        let words = Vec::from_iter(action.words.iter().map(OsString::from));
-        let command = RecordedCommand {
-            environment: variables.collect(),
-            // They come from the files of a project, and so release no private file.
-            listed: words.clone(),
-            ..RecordedCommand::new(words, self.workspace.clone())
-        };
-        let sharing = self.planner.sharing().for_command(&command, true);
+        command: &RecordedCommand,
+    ) -> Result<(Sharing, Arc<Sources>), OnlyHere> {
+        let sharing = self.planner.sharing().for_command(command, true);
         let sources = self.sources_for(action)?;
         sources.check_names(action.inputs)?;
         let texts = action.words.iter().chain(action.environment.values());
         sources.check_text(&Vec::from_iter(texts.map(String::as_str)).join("\n"))?;
         sharing.rule.check_command(&command.environment, &command.words)?;
-        Ok((command, sharing, sources))
+        Ok((sharing, sources))
     }
 
     /// Reads the private files once for each invocation, because users change them between builds, and again for each
@@ -165,8 +159,11 @@ impl ActionPlanner {
             let client = changed.map_or_else(|| Client::find(&self.workspace), |it| it.client);
             let sharing = self.planner.sharing().refreshed();
             // An executor outlasts a pull that brings an inner project.
-            let inner =
-                if self.is_local { Ok(()) } else { sharing.check_owners_below(&self.workspace) };
+            let inner = if self.is_local {
+                Ok(())
+            } else {
+                sharing.check_owners_below(&self.workspace).map(drop)
+            };
             let sources = inner
                 .and_then(|()| Sources::of(&self.store, &self.workspace, client.clone(), sharing));
             Survey { invocation: action.invocation.clone(), client, sources: sources.map(Arc::new) }
@@ -175,7 +172,7 @@ impl ActionPlanner {
     }
 
     /// Returns the objects of an end, except for copies of inputs that other members may get.
-    pub fn new_objects(&self, action: &Action, end: &ActionEnd) -> HashSet<Digest> {
+    pub(crate) fn new_objects(&self, action: &Action, end: &ActionEnd) -> HashSet<Digest> {
         let mut new = HashSet::from_iter(end.objects());
         let mut all = ActionEnd::new(0, [action.digest; 2], Usage::default());
         let is_read = all.add(&self.store, "", &TreeEntry::Directory(action.inputs)).is_ok();
@@ -202,7 +199,7 @@ impl ActionPlanner {
     }
 
     /// Returns the end of an action whose thunk has this result, unless it would have another one on this machine.
-    pub fn conclude(
+    pub(crate) fn conclude(
         &self,
         action: &Action,
         command: &mut RemoteCommand,

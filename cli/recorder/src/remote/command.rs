@@ -12,17 +12,18 @@ use mesh_protocol::name::{Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk};
 use mesh_sandbox::query::EnvironmentQuery;
 use mesh_store::Store;
+use mesh_store::privacy::Cleared;
 
 use super::describe::Describer;
 use super::prediction::Common;
 use super::secrets::LeftBehind;
 use super::trees::Trees;
 use super::view::Query;
-use crate::formats::report::Report;
 use crate::model::change::{Change, Changes};
 use crate::model::command::RecordedCommand;
 use crate::model::footprint::Footprint;
 use crate::model::only_here::OnlyHere;
+use crate::model::report::Report;
 use crate::model::system;
 use crate::observe::options::RecordOptions;
 use crate::replay::key::Keys;
@@ -43,6 +44,8 @@ pub struct RemoteResult {
 pub struct RemoteCommand {
     /// Name of the thunk, which is in the store.
     pub name: ThunkName,
+    /// Proof that it may leave. Its view has one for each file.
+    pub cleared: Cleared,
     /// The thunk.
     pub thunk: Arc<Thunk>,
     /// Tag of the output that has the report.
@@ -51,6 +54,8 @@ pub struct RemoteCommand {
     pub queries: u32,
     /// Reason why a query was refused.
     pub refusal: Option<OnlyHere>,
+    /// True if this process runs it, so that its report is trusted.
+    pub stays_here: bool,
     pub(super) store: Store,
     pub(crate) keys: Keys,
     /// The command as this machine would run it.

@@ -128,7 +128,7 @@ impl<'a> Describer<'a> {
         if self.answer.view.contents.contains_key(place.as_os_str()) {
             return Ok(());
         }
-        self.sharing.check_content(place)?;
+        let cleared = self.sharing.check_content(place)?;
         if has_attributes(place) {
             return Err(Uncacheable::ExtendedAttributes(place.into()).into());
         }
@@ -141,7 +141,7 @@ impl<'a> Describer<'a> {
         } else {
             self.store.name_file(place).map_err(OnlyHere::of_error)?.name.digest()
         };
-        self.answer.view.contents.insert(place.into(), digest);
+        self.answer.view.contents.insert(place.into(), cleared.with(digest));
         Ok(())
     }
 
@@ -150,11 +150,11 @@ impl<'a> Describer<'a> {
     }
 
     fn add_listing(&mut self, place: &Path) -> Result<(), OnlyHere> {
-        self.sharing.check_content(place)?;
+        let cleared = self.sharing.check_content(place)?;
         self.answer
             .view
             .listings
-            .insert(place.into(), listing_of(place).map_err(OnlyHere::of_error)?);
+            .insert(place.into(), cleared.with(listing_of(place).map_err(OnlyHere::of_error)?));
         Ok(())
     }
 

@@ -31,11 +31,11 @@ use super::pauses::Pauses;
 use super::requester::Requester;
 use super::supply::Supplier;
 use super::view::View;
-use crate::formats::report::Report;
 use crate::model::footprint::Use;
 use crate::model::listing::{DIRECTORY, FILE};
 use crate::model::observation::{Contents, Observation, Observations, Status};
 use crate::model::observed::Section;
+use crate::model::report::Report;
 use crate::model::system;
 use crate::model::uncacheable::{SandboxLimit, Uncacheable};
 use crate::observe::changes::collect_changes;
@@ -368,7 +368,7 @@ fn listen(
         }
         trace.note_interruption(listener.take_interruption());
         if let Some(program) = trace.nondeterminism.key_maker().filter(|_| !is_test) {
-            trace.files.forbid_reuse(SandboxLimit::SecretKey(program));
+            trace.files.forbid_reuse(SandboxLimit::SecretKey(program.into()));
         } else if trace.nondeterminism.is_in_doubt() && !is_unique {
             trace.files.forbid_reuse(SandboxLimit::NeedsOwnRun);
         }
@@ -408,7 +408,7 @@ fn listen(
         };
         // Tests list their temporary directories, whose order differs between file systems in any case.
         if let Some(directory) = listings.unknown.take().filter(|_| !is_test) {
-            trace.files.forbid_reuse(SandboxLimit::UnknownOrder(directory));
+            trace.files.forbid_reuse(SandboxLimit::UnknownOrder(directory.into()));
         }
     }
     trace.note_interruption(listener.take_interruption());
@@ -431,15 +431,7 @@ fn report(trace: &mut Trace<Supplier>, started: SystemTime) -> Result<Report, Un
             return Err(SandboxLimit::UnusualFile(path.into()).into());
         }
     }
-    Ok(Report {
-        observed,
-        changes,
-        refused,
-        time_ms: started
-            .elapsed()
-            .map_or(0, |time| time.as_millis().try_into().unwrap_or(u32::MAX)),
-        ..Report::default()
-    })
+    Ok(Report { observed, changes, refused, ..Report::default() })
 }
 
 /// Turns observations of the sandbox into those of the files that it imitates.

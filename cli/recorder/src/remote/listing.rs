@@ -135,8 +135,10 @@ mod tests {
             fs::write(path.join(name), "").unwrap();
         }
         let order = ["b", ".", "c", "..", "gone", "a"].map(|name| (name.into(), 0)).to_vec();
-        let (entries, listings) =
-            ([(path.join("gone").into(), None)].into(), [(path.clone().into(), order)].into());
+        let (entries, listings) = (
+            [(path.join("gone").into(), None)].into(),
+            [(path.clone().into(), mesh_store::privacy::Cleared::received(order))].into(),
+        );
         let mut supplier =
             Supplier::new(View { entries, listings, ..View::default() }, (0, 0), None);
         supplier.place(&path.join("gone"), &[]).unwrap();

@@ -164,7 +164,7 @@ impl RemotePlanner {
         let requester =
             Requester { variables: Digest::of(&environment), has_files: !prediction.is_final };
         spec.inputs.insert(parse(REQUESTER)?, Input::file(self.put(&requester)?));
-        sharing.check_command()?;
+        let cleared = sharing.check_command()?;
         let (common, mut own) = self.common(&prediction.common, &sharing)?;
         if prediction.is_final {
             own.extend(
@@ -215,6 +215,8 @@ impl RemotePlanner {
             tag,
             queries: 0,
             refusal: None,
+            stays_here: false,
+            cleared,
             store,
             keys,
             source: (command, options),
@@ -253,7 +255,7 @@ impl RemotePlanner {
     /// Returns the files of one of [`OBJECTS`]: a view, and its contents.
     fn files_of(&self, view: &View) -> Result<BTreeMap<String, ValueName>, OnlyHere> {
         let contents =
-            view.contents.values().map(|digest| (digest.to_string(), ValueName(*digest)));
+            view.contents.values().map(|digest| (digest.to_string(), ValueName(**digest)));
         Ok(contents.chain([(VIEW.to_owned(), self.put(view)?)]).collect())
     }
 
@@ -325,7 +327,7 @@ pub(super) fn usual_paths(command: &RecordedCommand) -> Footprint {
 fn mounts(views: [&View; 2], writable: &BTreeSet<PathBuf>) -> Vec<(AbsPath, Input)> {
     let all = views
         .iter()
-        .flat_map(|view| view.contents.iter().map(move |(path, digest)| (path, (*digest, view))));
+        .flat_map(|view| view.contents.iter().map(move |(path, digest)| (path, (**digest, view))));
     // Mounted twice, a content would be one file with two names.
     let mut mounted = BTreeSet::new();
     let mounts = BTreeMap::from_iter(all).into_iter().filter_map(|(path, (digest, view))| {

@@ -13,10 +13,9 @@ use mesh_store::{Store, StoreOptions};
 
 use super::layout::Settings;
 use super::view::{Answer, Query, View};
-use crate::formats::objects::encode_manifest;
-use crate::formats::report::Report;
 use crate::model::change::Change;
 use crate::model::footprint::Use;
+use crate::model::report::Report;
 use crate::replay::memo::Manifests;
 
 const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released");
@@ -48,10 +47,6 @@ fn a_remembered_command_is_read() {
     assert_eq!((manifest.stdout, manifest.stderr), (Digest::of(b"hello\n"), Digest::of(b"")));
     assert_eq!(manifest.code, 0);
     assert_eq!(manifest.usage, Usage::default());
-    assert!(
-        store.contains(Digest::of(&encode_manifest(&manifest).unwrap())),
-        "its bytes are the same"
-    );
     assert!(writes_out(manifest.changes.get(OsStr::new("/mnt/project/out"))), "{manifest:?}");
 }
 

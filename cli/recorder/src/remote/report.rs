@@ -8,9 +8,10 @@ use mesh_protocol::tree::TreeEntry;
 use mesh_store::Store;
 
 use super::layout::REPORT;
-use crate::formats::report::{REPORT_BYTES_MAX, Report, SECTIONS_MAX};
+use crate::formats::report::REPORT_FORMAT;
 use crate::model::observation::Observation;
 use crate::model::only_here::OnlyHere;
+use crate::model::report::Report;
 use crate::model::system;
 use crate::os::paths::is_writable;
 
@@ -23,7 +24,8 @@ impl Report {
         let Some(TreeEntry::File { name, .. }) = result.get(REPORT) else {
             return Err(OnlyHere::NoReport);
         };
-        let bytes = store.read(name.digest(), REPORT_BYTES_MAX).map_err(OnlyHere::of_error)?;
+        let bytes =
+            store.read(name.digest(), REPORT_FORMAT.bytes_max).map_err(OnlyHere::of_error)?;
         Self::decode(&bytes).map_err(OnlyHere::of_error)
     }
 
@@ -46,7 +48,7 @@ impl Report {
     /// Fails if the sandbox has kept the command from doing what it would do on this machine.
     pub(crate) fn check_completion(&self) -> Result<(), OnlyHere> {
         self.check_cacheable()?;
-        if self.sections.len() > SECTIONS_MAX {
+        if self.sections.len() > Self::SECTIONS_MAX {
             return Err(OnlyHere::TooManySections);
         }
         for path in self.refused.iter().map(Path::new) {

@@ -11,11 +11,11 @@ use mesh_store::Store;
 use serde::Serialize;
 
 use super::layout::{RESULT, SETTINGS, Settings};
-use crate::formats::marks::encode_observed;
-use crate::formats::report::Report;
 use crate::model::change::Change;
 use crate::model::listing::DIRECTORY;
 use crate::model::observation::Observation;
+use crate::model::observed::Observed;
+use crate::model::report::Report;
 use crate::model::system;
 
 /// Encoding of the parts of a summary. Only their digests are kept.
@@ -48,8 +48,8 @@ fn is_test(store: &Store, thunk: &Thunk) -> Option<bool> {
 fn of_command(report: &Report, reduction: &Reduction) -> Summary {
     // Other commands fill these caches, and add files to directories.
     let matters = |path: &OsString| !system::is_python_cache(Path::new(path));
-    let observed = encode_observed(&report.observed);
-    let seen = observed.iter().filter(|(path, _)| matters(path)).map(|(path, seen)| match seen {
+    let Observed { seen, facts } = &report.observed;
+    let seen = seen.iter().filter(|(path, _)| matters(path)).map(|(path, seen)| match seen {
         Observation::Entry { found, content, .. } if found.kind == DIRECTORY => {
             (path, Err(content))
         }
@@ -60,7 +60,7 @@ fn of_command(report: &Report, reduction: &Reduction) -> Summary {
         (path, *change == Change::Removed, link, change.content(), change.own_mode())
     });
     Summary::Command {
-        inputs: digest(&Vec::from_iter(seen)),
+        inputs: digest(&(Vec::from_iter(seen), facts)),
         result: digest(&(reduction.stdout, reduction.stderr, Vec::from_iter(changes))),
     }
 }

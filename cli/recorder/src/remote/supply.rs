@@ -81,7 +81,7 @@ impl Supplier {
         let new = view.contents.iter().filter(|(path, digest)| {
             !self.view.contents.contains_key(*path) && !self.inline.contains_key(digest)
         });
-        let objects: BTreeSet<_> = new.map(|(_, digest)| ValueName(*digest)).collect();
+        let objects: BTreeSet<_> = new.map(|(_, digest)| ValueName(**digest)).collect();
         self.view.complete(view);
         if objects.is_empty() { Ok(()) } else { self.pipes()?.fetch(objects) }
     }
@@ -100,12 +100,12 @@ impl Supplier {
     }
 
     pub(super) fn listing(&self, directory: &Path) -> Option<&Listing> {
-        self.view.listings.get(directory.as_os_str())
+        self.view.listings.get(directory.as_os_str()).map(|it| &**it)
     }
 
     /// Returns the digest of the bytes of the requester's file.
     pub(super) fn content(&self, place: &Path) -> Option<Digest> {
-        self.view.contents.get(place.as_os_str()).copied()
+        self.view.contents.get(place.as_os_str()).map(|it| **it)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Queries and reports of members, honest and dishonest ones.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
@@ -21,13 +22,13 @@ use super::layout::REPORT;
 use super::plan::RemotePlanner;
 use super::prediction::Prediction;
 use super::view::{Answer, Query};
-use crate::formats::report::Report;
 use crate::model::change::Change;
 use crate::model::command::RecordedCommand;
 use crate::model::footprint::Use;
 use crate::model::observation::{Observation, Observations};
 use crate::model::observed::Section;
 use crate::model::only_here::OnlyHere;
+use crate::model::report::Report;
 use crate::model::uncacheable::Uncacheable;
 use crate::observe::options::RecordOptions;
 use crate::recorder::Recorder;
@@ -39,7 +40,7 @@ struct Bench {
     place: tempfile::TempDir,
     store: Store,
     recorder: Recorder,
-    command: RemoteCommand,
+    command: RefCell<RemoteCommand>,
 }
 
 impl Bench {
@@ -87,11 +88,17 @@ impl Bench {
             listed: Vec::new(),
             input: None,
             repeatable: Vec::new(),
+            action: None,
         };
         let own = [(directory.join("in"), Use::Read), (directory.join("out"), Use::Written)];
         let prediction = Prediction { common: Arc::new(own.into()), ..Prediction::default() };
         let command = planner.plan(command, &prediction, RecordOptions::default()).unwrap();
-        Self { recorder: Recorder::new(store.clone(), &home), place, store, command }
+        Self {
+            recorder: Recorder::new(store.clone(), &home),
+            place,
+            store,
+            command: command.into(),
+        }
     }
 
     fn path(&self, path: &str) -> PathBuf {
@@ -100,7 +107,7 @@ impl Bench {
 
     fn ask(&mut self, path: &str, used: Use) -> Option<Answer> {
         let query = Query { path: self.path(path).into(), used, has_neighbours: true };
-        Answer::decode(&self.command.answer(&query.encode().unwrap()))
+        Answer::decode(&self.command.get_mut().answer(&query.encode().unwrap()))
     }
 
     /// Returns the report of a member that did what the command says.
@@ -122,7 +129,11 @@ impl Bench {
         let empty = ValueName(self.store.put_bytes(b"").unwrap());
         let report = OutputObject::Tree(self.store.trees().put_tree_value(&tree).unwrap());
         self.recorder
-            .adopt(&self.command, &RemoteResult { report, streams: [empty; 2] }, false)
+            .adopt(
+                &mut self.command.borrow_mut(),
+                &RemoteResult { report, streams: [empty; 2] },
+                false,
+            )
             .unwrap()
     }
 }
@@ -141,7 +152,7 @@ fn the_usage_of_a_member_stays_with_its_result() {
     let report = Report { usage, sections: vec![Section::default()], ..bench.report() };
     assert_eq!(bench.adopt(&report).unwrap().usage, usage);
     let manifests = Manifests::new(&bench.path("home"));
-    let manifest = manifests.find(&bench.store, bench.command.keys, &BTreeMap::new());
+    let manifest = manifests.find(&bench.store, bench.command.borrow().keys, &BTreeMap::new());
     assert_eq!(manifest.unwrap().usage, usage);
 }
 
@@ -196,7 +207,7 @@ fn a_member_changes_only_files_that_the_command_changes() {
     });
     refuse("a refused change", &|report| report.refused.push(bench.path("other").into()));
     refuse("an uncacheable run", &|report| {
-        report.uncacheable = Some(Uncacheable::Reported("the moon".to_owned()))
+        report.uncacheable = Some(Uncacheable::Reported("the moon".into()))
     });
 }
 
@@ -226,7 +237,7 @@ fn a_member_gets_only_files_of_the_project_or_named_ones() {
     ];
     let others = [("keys", Use::Listed), ("work/closed", Use::Listed), ("keys/key", Use::Exists)];
     for (path, used) in files.map(|path| (path, Use::Read)).into_iter().chain(others) {
-        bench.command.refusal = None;
+        bench.command.get_mut().refusal = None;
         assert!(bench.ask(path, used).is_none(), "{path}");
         assert!(bench.ask("work/in", Use::Read).is_none(), "after {path}");
         assert!(
@@ -238,7 +249,7 @@ fn a_member_gets_only_files_of_the_project_or_named_ones() {
 
 #[test]
 fn damaged_queries() {
-    let command = Mutex::new(Bench::new().command);
+    let command = Mutex::new(Bench::new().command.into_inner());
     let query =
         Query { path: "/usr/../absent/./a".into(), used: Use::Listed, has_neighbours: false };
     Fuzz::new("query").with([query.encode().unwrap()]).run(|bytes| {

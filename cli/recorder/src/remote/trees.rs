@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::tree::{Tree, TreeEntry};
+use mesh_store::privacy::Cleared;
 use mesh_store::{BuildError, Store};
 use mesh_watch::walk::Walk;
 
@@ -91,8 +92,8 @@ impl Trees {
             let _ = self.add_listing(directory, &mut answer.view);
         }
         for digest in answer.view.contents.values().filter(|it| it.length < INLINE_BYTES) {
-            let bytes = self.store.read(*digest, INLINE_BYTES).map_err(OnlyHere::of_error)?;
-            answer.inline.insert(*digest, bytes);
+            let bytes = self.store.read(**digest, INLINE_BYTES).map_err(OnlyHere::of_error)?;
+            answer.inline.insert(**digest, bytes);
         }
         Ok(answer)
     }
@@ -124,8 +125,8 @@ impl Trees {
         match (self.at(place)?.filter(|_| self.cover(place)), used) {
             (Some((TreeEntry::Directory(_), _)), Use::Listed) => self.add_listing(place, view)?,
             (Some((TreeEntry::File { name, .. }, _)), Use::Read | Use::Changed) => {
-                self.check(place, Some(name.digest()))?;
-                view.contents.insert(place.into(), name.digest());
+                let cleared = self.check(place, Some(name.digest()))?;
+                view.contents.insert(place.into(), cleared.with(name.digest()));
             }
             _ => {}
         }
@@ -133,8 +134,11 @@ impl Trees {
     }
 
     /// Checks that an input may be sent, or the names in a directory if there is no content.
-    pub(super) fn check(&self, place: &Path, content: Option<Digest>) -> Result<(), OnlyHere> {
-        place.strip_prefix(ACTION_ROOT).map_or(Ok(()), |path| self.sources.check(path, content))
+    pub(super) fn check(&self, place: &Path, content: Option<Digest>) -> Result<Cleared, OnlyHere> {
+        match place.strip_prefix(ACTION_ROOT) {
+            Ok(path) => self.sources.check(path, content),
+            Err(_) => self.sources.check_image(),
+        }
     }
 
     fn add_entry(&mut self, place: &Path, view: &mut View) -> Result<Option<TreeEntry>, OnlyHere> {
@@ -150,10 +154,10 @@ impl Trees {
         let Some(tree) = self.directory(place)?.filter(|_| self.cover(place)) else {
             return Ok(());
         };
-        self.check(place, None)?;
+        let cleared = self.check(place, None)?;
         let own = [".", ".."].map(|name| (OsString::from(name), DIRECTORY));
         let names = tree.entries().map(|(name, entry)| (name.into(), kind_of(entry)));
-        view.listings.insert(place.into(), own.into_iter().chain(names).collect());
+        view.listings.insert(place.into(), cleared.with(own.into_iter().chain(names).collect()));
         for (name, _) in tree.entries().filter(|_| tree.entries().len() <= NEIGHBOURS_MAX) {
             self.add_entry(&place.join(name), view)?;
         }

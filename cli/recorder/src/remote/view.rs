@@ -7,6 +7,7 @@ use std::path::Path;
 use mesh_protocol::codec::{self, CodecError, Format, Message};
 use mesh_protocol::limits;
 use mesh_protocol::name::Digest;
+use mesh_store::privacy::Cleared;
 use rustix::fs::Access;
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +23,8 @@ pub(super) const INLINE_BYTES: u64 = 64 << 10;
 pub(super) struct View {
     /// Files, directories and links; `None` where nothing exists.
     pub(super) entries: BTreeMap<OsString, Option<Entry>>,
-    pub(super) listings: BTreeMap<OsString, Listing>,
-    pub(super) contents: BTreeMap<OsString, Digest>,
+    pub(super) listings: BTreeMap<OsString, Cleared<Listing>>,
+    pub(super) contents: BTreeMap<OsString, Cleared<Digest>>,
 }
 
 impl Message for View {

@@ -7,7 +7,8 @@ use mesh_protocol::thunk::Usage;
 use rustix::process::Signal;
 use tempfile::SpooledTempFile;
 
-use super::inputs::{Inputs, SectionInputs};
+use super::inputs::Inputs;
+use crate::model::action::ActionEnd;
 use crate::model::footprint::Footprint;
 use crate::model::uncacheable::Uncacheable;
 use crate::model::unshared::Unshared;
@@ -44,12 +45,8 @@ pub struct RecordedEnd {
     pub footprint: Option<Footprint>,
     /// Inputs of each section of a test, or the reason why they are not known. Empty if the whole run is uncacheable.
     pub sections: Vec<Result<Inputs, Uncacheable>>,
-    /// Text of [`Self::uncacheable`].
-    pub doubt: Option<String>,
-    /// Text of [`Self::not_shared`].
-    pub unshared: Option<String>,
-    /// [`Self::sections`], with the reasons as text.
-    pub inputs: SectionInputs,
+    /// Its outputs, if it is an action.
+    pub action: Option<ActionEnd>,
 }
 
 impl RecordedEnd {
@@ -62,20 +59,15 @@ impl RecordedEnd {
         }
     }
 
-    /// Fills in the fields that have the reasons as text.
-    pub(crate) fn with_texts(self) -> Self {
-        let inputs =
-            self.sections.iter().map(|it| it.as_ref().copied().map_err(Uncacheable::to_string));
-        Self {
-            doubt: self.uncacheable.as_ref().map(Uncacheable::to_string),
-            unshared: self.not_shared.as_ref().map(Unshared::to_string),
-            inputs: inputs.collect(),
-            ..self
-        }
-    }
-
     pub(crate) fn of(status: ExitStatus) -> Self {
         let signal = signal_of(status).map(Signal::as_raw);
         Self { code: code_of(status), signal, ..Self::default() }
+    }
+}
+
+impl From<ActionEnd> for RecordedEnd {
+    fn from(end: ActionEnd) -> Self {
+        let ActionEnd { code, is_timed_out, usage, .. } = end;
+        Self { code, is_timed_out, usage, action: Some(end), ..Self::default() }
     }
 }

@@ -5,31 +5,24 @@
 //! section before the first mark.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use mesh_protocol::name::Digest;
 use mesh_store::{BuildError, Store};
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
+use super::check::{ChangedInput, Compared, Tolerance, compare};
 use super::outlines::Outlines;
 use crate::formats::objects::{put_observed, read_observed};
-use crate::model::code::{UsedCode, is_concerned};
-use crate::model::fact::{Fact, Facts};
+use crate::model::code::is_concerned;
+use crate::model::fact::Fact;
 use crate::model::footprint::Footprint;
-use crate::model::listing::{digest_of, entries_of};
-use crate::model::observation::{Contents, Observation};
 use crate::model::observed::{Observed, Section};
-use crate::model::system::{PYTHON_CACHE, is_python_cache, is_source};
 use crate::model::uncacheable::Uncacheable;
 
 /// Stored observations of a test: those of the first section, and those of its own.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Inputs([Digest; 2]);
-
-/// Inputs of each section, or the text of the reason why they are not known.
-pub type SectionInputs = Vec<Result<Inputs, String>>;
 
 impl Inputs {
     /// Stores the inputs of all sections.
@@ -104,46 +97,6 @@ pub struct Traces {
     pub written: BTreeSet<PathBuf>,
 }
 
-/// Reason why the inputs of a test no longer hold.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
-#[non_exhaustive]
-pub enum ChangedInput {
-    /// Nothing was at this path.
-    #[error("{0} is new")]
-    New(PathBuf),
-    /// Nothing is at this path now.
-    #[error("{0} was removed")]
-    Removed(PathBuf),
-    /// A listed directory has other names.
-    #[error("{0} has other entries")]
-    Entries(PathBuf),
-    /// A file has another content, or other metadata.
-    #[error("{0} has changed")]
-    Content(PathBuf),
-    /// The user could reach this path either then or now.
-    #[error("{0} is in a directory with other permissions")]
-    Permissions(PathBuf),
-    /// They cannot be compared.
-    #[error("the store no longer has the list of inputs")]
-    Unknown,
-    /// The test has written or removed this file.
-    #[error("{0} is not as the test has left it")]
-    Output(PathBuf),
-    /// The date is an input of the test, and it always changes.
-    #[error("{0} asks for the date")]
-    Date(String),
-}
-
-/// The differences between one part of some inputs and the files of this machine.
-#[derive(Debug)]
-struct Compared {
-    /// Sources that have this other content, and are the same otherwise.
-    edited: BTreeMap<PathBuf, Digest>,
-    code: UsedCode,
-    /// A reason to run that is no change of a file which the test has used.
-    other: Option<ChangedInput>,
-}
-
 /// Compares inputs with the files of this machine. It checks the parts that tests have in common once.
 #[derive(Debug)]
 pub struct InputChecker {
@@ -190,7 +143,10 @@ impl InputChecker {
 
     fn compare(&mut self, inputs: &Inputs) -> Result<(), ChangedInput> {
         inputs.0.iter().try_for_each(|part| {
-            let compared = self.parts.entry(*part).or_insert_with(|| compare(&self.store, *part));
+            let compared = self.parts.entry(*part).or_insert_with(|| {
+                let observed = read_observed(&self.store, *part).ok_or(ChangedInput::Unknown)?;
+                compare(&observed, &self.store, Tolerance::OfTest)
+            });
             compared.as_ref().map(drop).map_err(Clone::clone)
         })
     }
@@ -207,51 +163,4 @@ impl InputChecker {
         }
         Ok(())
     }
-}
-
-fn compare(store: &Store, part: Digest) -> Result<Compared, ChangedInput> {
-    let Observed { seen, facts } = read_observed(store, part).ok_or(ChangedInput::Unknown)?;
-    let mut edited = BTreeMap::new();
-    for (path, seen) in seen.iter().map(|(path, seen)| (Path::new(path), seen)) {
-        if !is_python_cache(path) && !seen.holds(path, store) && !has_only_new_cache(path, seen) {
-            let is_edit = is_source(path) && seen.holds_but_for_content(path);
-            let content = is_edit.then(|| store.digest(path)).flatten();
-            edited.insert(path.into(), content.ok_or_else(|| change_at(path, seen))?);
-        }
-    }
-    let other = facts.iter().find_map(|fact| reason_in(fact, &facts, store));
-    Ok(Compared { edited, code: UsedCode::of(&facts), other })
-}
-
-fn reason_in(fact: &Fact, all: &Facts, store: &Store) -> Option<ChangedInput> {
-    match fact {
-        Fact::Date(code) => Some(ChangedInput::Date(code.clone())),
-        Fact::Wrote(file) | Fact::Left(file, _) => {
-            let now = file.is_file().then(|| store.digest(file)).flatten();
-            let is_kept = all.contains(&Fact::Left(file.clone(), now));
-            (!is_kept).then(|| ChangedInput::Output(file.clone()))
-        }
-        _ => None,
-    }
-}
-
-fn change_at(path: &Path, seen: &Observation) -> ChangedInput {
-    let change = match seen {
-        _ if [seen, &Observation::of(path)].contains(&&Observation::DENIED) => {
-            ChangedInput::Permissions
-        }
-        Observation::Absent => ChangedInput::New,
-        _ if path.symlink_metadata().is_err() => ChangedInput::Removed,
-        Observation::Entry { content: Some(_), .. } if path.is_dir() => ChangedInput::Entries,
-        _ => ChangedInput::Content,
-    };
-    change(path.into())
-}
-
-/// Returns true for a listed directory to which Python has added its cache.
-fn has_only_new_cache(directory: &Path, seen: &Observation) -> bool {
-    let Observation::Entry { content: Some(listing), .. } = seen else { return false };
-    entries_of(directory).is_ok_and(|mut entries| {
-        entries.remove(OsStr::new(PYTHON_CACHE)).is_some() && digest_of(&entries) == *listing
-    })
 }

@@ -6,6 +6,7 @@ use mesh_protocol::name::Digest;
 use mesh_protocol::thunk::Usage;
 use mesh_store::{BuildError, Store};
 
+use super::check::{Tolerance, compare};
 use crate::formats::objects::{put_observed, read_observed};
 use crate::model::change::{Change, Changes};
 use crate::model::footprint::{Footprint, Use};
@@ -59,17 +60,15 @@ impl Manifest {
 
     /// Returns true if the command would see the same now, and everything that it made is in the store.
     pub(crate) fn holds(&self, store: &Store) -> bool {
-        let holds = |seen: &Observations| {
-            seen.iter().all(|(path, observation)| observation.holds(Path::new(path), store))
-        };
+        let holds = |observed: &Observed| compare(observed, store, Tolerance::OfCommand).is_ok();
         let is_there = |change: &Change| match change {
             Change::File { content, .. } => store.contains(*content),
             _ => true,
         };
-        holds(&self.observed.seen)
+        holds(&self.observed)
             && self.changes.values().all(is_there)
             && store.contains(self.stdout)
             && store.contains(self.stderr)
-            && read_observed(store, self.system).is_some_and(|system| holds(&system.seen))
+            && read_observed(store, self.system).is_some_and(|system| holds(&system))
     }
 }

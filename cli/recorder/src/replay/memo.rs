@@ -107,18 +107,12 @@ impl Manifests {
         command: Digest,
         manifest: &mut Manifest,
     ) -> Result<(), BuildError> {
-        let mut bytes = encode_manifest(manifest)?;
-        let length = bytes.len() as u64;
-        for name in store.runs().results(command).into_iter().filter(|name| name.length == length) {
-            let Some(Manifest { usage, .. }) = read_manifest(store, name) else { continue };
-            let with_that_usage = encode_manifest(&Manifest { usage, ..manifest.clone() })?;
-            if Digest::of(&with_that_usage) == name {
-                manifest.usage = usage;
-                bytes = with_that_usage;
-                break;
-            }
+        let mut known =
+            store.runs().results(command).into_iter().filter_map(|it| read_manifest(store, it));
+        if let Some(same) = known.find(|it| it.is_same_run(manifest)) {
+            manifest.usage = same.usage;
         }
-        let name = store.put_bytes(&bytes)?;
+        let name = store.put_bytes(&encode_manifest(manifest)?)?;
         if let Some((bare, _)) = manifest.environment()
             && are_reads_seen(&manifest.observed.facts)
         {
@@ -214,6 +208,13 @@ impl Manifest {
             (it.code, it.stdout, it.stderr, files)
         };
         of(self) == of(other)
+    }
+
+    /// Returns true if another result differs at most in its usage.
+    fn is_same_run(&self, other: &Self) -> bool {
+        (self.system, self.input_end, &self.changes, &self.observed)
+            == (other.system, other.input_end, &other.changes, &other.observed)
+            && self.agrees_with(other)
     }
 
     /// Returns the key of its command without an environment, and the fingerprints of that, if they are noted.

@@ -1,6 +1,7 @@
 //! Remembers results, decides whether they still hold, and repeats them.
 
 pub(crate) mod changes;
+pub(crate) mod check;
 pub(crate) mod declarations;
 pub(crate) mod end;
 pub(crate) mod inputs;

@@ -18,8 +18,11 @@ mod actions;
 pub(crate) mod commands;
 mod effort;
 pub(crate) mod exchange;
+mod key;
+mod migrate;
 mod portable;
 pub(crate) mod results;
+mod runs;
 #[cfg(test)]
 mod tests;
 mod verdicts;

@@ -14,20 +14,19 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use mesh_protocol::name::Digest;
-use mesh_protocol::thunk::Usage;
 use mesh_store::files;
 use mesh_store::times::StatTime;
 use serde::{Deserialize, Serialize};
 
-use super::results::Team;
-use crate::formats::marks::{decode_fact, decode_usage, encode_fact, encode_usage};
+use super::key::SharedKey;
 use crate::model::change::{Change, Changes};
-use crate::model::fact::{Evidence, Fact, HostDependency};
+use crate::model::fact::{Evidence, Fact, Facts, HostDependency};
 use crate::model::listing::{DIRECTORY, Names, digest_of, entries_of};
 use crate::model::observation::{Access, Contents, Observation, Observations};
 use crate::model::observed::Observed;
 use crate::model::places::{Places, leaves};
 use crate::model::system::{self, PYTHON_CACHE, is_package, source_of};
+use crate::model::text::Text;
 use crate::model::unshared::{Difference, Refusal, Unshareable};
 use crate::programs::content::{self, Loaded, SEARCHED_BYTES_MAX};
 
@@ -41,6 +40,9 @@ const OF_OWNER: u32 = 0o700;
 pub(super) struct Identity([Digest; 6]);
 
 impl Identity {
+    /// That of a member whose results depend on none of its properties.
+    pub(super) const ANY: Self = Self([Digest { sha256: [0; 32], length: 0 }; 6]);
+
     pub(super) fn of(places: &Places) -> Self {
         let paths = |dependency| format!("{:?}", Vec::from_iter(places.of_dependency(dependency)));
         let read = |file| std::fs::read_to_string(file).unwrap_or_default();
@@ -73,19 +75,21 @@ impl Identity {
 /// The portable form of some observations. Its paths have placeholders.
 #[derive(Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Part {
-    /// Text of the first evidence for each host dependency. The text in its key is empty.
-    dependencies: BTreeMap<(HostDependency, String), String>,
-    seen: BTreeMap<Vec<u8>, Seen>,
+    /// The first evidence for each host dependency.
+    pub(super) dependencies: BTreeMap<HostDependency, Text>,
+    /// The facts that the check of its files and variables needs.
+    pub(super) facts: Facts,
+    pub(super) seen: BTreeMap<Vec<u8>, Seen>,
     /// Names that are missing above the project.
-    above: BTreeSet<OsString>,
+    pub(super) above: BTreeSet<OsString>,
     /// Programs that were searched in `PATH`, each with the directory that has it.
-    programs: BTreeMap<OsString, Vec<u8>>,
+    pub(super) programs: BTreeMap<OsString, Vec<u8>>,
     /// A listing is the same with and without the cache of Python.
-    ignores_caches: bool,
+    pub(super) ignores_caches: bool,
 }
 
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
-enum Seen {
+pub(super) enum Seen {
     /// An observation that has neither a place nor an inode.
     Same(Observation),
     Link(Vec<u8>),
@@ -94,7 +98,7 @@ enum Seen {
 
 /// A regular file or a directory.
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
-struct Entry {
+pub(super) struct Entry {
     kind: u8,
     /// Its permissions, as far as they are in the mask.
     mode: u32,
@@ -117,39 +121,9 @@ enum Form {
 }
 
 impl Part {
-    /// Adds the usage of the run, for which the released format has no field.
-    pub(super) fn set_usage(&mut self, usage: Usage) {
-        if let Some(mark) = encode_usage(usage) {
-            self.seen.insert(mark.into_encoded_bytes(), Seen::Same(Observation::Absent));
-        }
-    }
-
-    /// Removes the usage of the run. It is zero if the result has none.
-    pub(super) fn take_usage(&mut self) -> Usage {
-        let usage = self.seen.keys().find_map(|path| decode_usage(path));
-        self.seen.retain(|path, _| decode_usage(path).is_none());
-        usage.unwrap_or_default()
-    }
-
     /// Adds a host dependency for all tests.
     pub(super) fn depend_on(&mut self, dependency: HostDependency, evidence: Evidence) {
-        self.dependencies
-            .entry((dependency, String::new()))
-            .or_insert_with(|| evidence.to_string());
-    }
-
-    /// Checks that this member has all properties of the publisher on which a test or a command depends.
-    pub(super) fn check_dependencies(
-        &self,
-        theirs: &Identity,
-        own: &Identity,
-    ) -> Result<(), Refusal> {
-        match self.dependencies.iter().find(|((it, _), _)| theirs.differs(own, *it)) {
-            Some(((dependency, _), text)) => {
-                Err(Refusal::Depends(*dependency, Evidence::Reported(text.clone())))
-            }
-            None => Ok(()),
-        }
+        self.dependencies.entry(dependency).or_insert_with(|| evidence.into());
     }
 }
 
@@ -166,14 +140,7 @@ struct FileFacts {
     is_followed: bool,
 }
 
-/// This member's side of an export or an import.
-pub(super) struct Context<'a> {
-    pub(super) team: &'a Team,
-    pub(super) places: &'a Places,
-    pub(super) is_test: bool,
-}
-
-impl Context<'_> {
+impl SharedKey<'_> {
     /// Returns a path for a message: relative, if it is in the project.
     pub(super) fn shown(&self, path: &Path) -> PathBuf {
         let below = path.strip_prefix(self.places.root()).ok().filter(|it| *it != Path::new(""));
@@ -252,36 +219,21 @@ impl Context<'_> {
         for fact in observed.facts.iter().cloned() {
             match fact {
                 Fact::Depends(HostDependency::Times, ..) => facts.has_times = true,
-                Fact::Depends(dependency, evidence) => {
-                    // The least text, which is the same whether the facts were stored or not.
-                    let text = evidence.to_string();
-                    let known = part
-                        .dependencies
-                        .entry((dependency, String::new()))
-                        .or_insert_with(|| text.clone());
-                    if text < *known {
-                        *known = text;
-                    }
+                Fact::Depends(dependency, text) => {
+                    _ = part.dependencies.entry(dependency).or_insert(text)
                 }
                 Fact::Loaded(file) => drop(facts.loaded.insert(file)),
                 Fact::Read(file) => drop(facts.read.insert(file)),
                 Fact::Wanted(path) => drop(facts.wanted.insert(path)),
                 Fact::Python => part.ignores_caches = true,
-                // The other member may have it. Each release finds its mark absent.
-                Fact::Variable(_) => {
-                    part.seen.insert(
-                        encode_fact(&fact).into_encoded_bytes(),
-                        Seen::Same(Observation::Absent),
-                    );
-                }
-                Fact::Code(..)
+                Fact::Variable(_)
+                | Fact::Code(..)
                 | Fact::Followed
                 | Fact::Inspected(_)
                 | Fact::Left(..)
                 | Fact::Date(_) => {
                     facts.is_followed |= fact == Fact::Followed;
-                    let mark = self.places.encode(&encode_fact(&fact));
-                    part.seen.insert(mark, Seen::Same(Observation::Absent));
+                    part.facts.extend(self.places.encode_fact(&fact));
                 }
                 Fact::Ran(_)
                 | Fact::Probed
@@ -407,7 +359,7 @@ impl Context<'_> {
             mask: OF_OWNER,
             access: if content.is_some() { Access::Content } else { access },
             uses_times: uses_times && !is_module,
-            length: (has_length && content::of_settings(path, self.places).is_none())
+            length: (has_length && content::of_settings(path, &self.places).is_none())
                 .then_some(found.length),
             modified: has_time.then_some(found.modified),
             content: relocated.or(content.map(|digest| (Form::Whole, digest))),
@@ -418,14 +370,14 @@ impl Context<'_> {
     fn digest(&self, file: &Path, form: Form, names: &BTreeSet<&OsStr>) -> Option<Digest> {
         match form {
             Form::Whole => self.team.store.digest(file),
-            Form::Settings => content::of_settings(file, self.places),
-            Form::Loaded => Loaded::of(file, self.places, &[]).map(|loaded| loaded.digest),
+            Form::Settings => content::of_settings(file, &self.places),
+            Form::Loaded => Loaded::of(file, &self.places, &[]).map(|loaded| loaded.digest),
             Form::LoaderCache => content::of_loader_cache(file, |name| names.contains(name)),
         }
     }
 
     /// Returns the observations that the command would make here, if they are those of a part.
-    pub(super) fn import(&self, part: &Part) -> Result<Observations, Refusal> {
+    pub(super) fn import(&self, part: &Part) -> Result<Observed, Refusal> {
         let differs = |path: &Path, how| Refusal::Differs(self.shown(path), how);
         let paths = part
             .seen
@@ -435,7 +387,7 @@ impl Context<'_> {
         let paths = paths.ok_or(Unshareable::MissingInputPlace)?;
         let names = BTreeSet::from_iter(paths.iter().filter_map(|path| path.file_name()));
         let mut own = Observations::new();
-        let facts = Vec::from_iter(paths.iter().filter_map(|it| decode_fact(it.as_ref())));
+        let facts = self.places.decode_facts(&part.facts).ok_or(Unshareable::MissingInputPlace)?;
         if facts.iter().any(|it| self.is_private(it)) {
             return Err(Unshareable::PrivateFile.into());
         }
@@ -461,7 +413,7 @@ impl Context<'_> {
             let here = self.compare(path, seen, (part.ignores_caches, is_followed), &names);
             own.insert(path.into(), here.map_err(|how| differs(path, how))?);
         }
-        Ok(own)
+        Ok(Observed { seen: own, facts })
     }
 
     /// Returns this member's observation of a path if it corresponds to another one's, or else says how they differ.

@@ -1,34 +1,26 @@
-//! Names, finds and publishes the results of a team.
+//! Finds and publishes the encoded results of a team.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Instant, UNIX_EPOCH};
 
-use mesh_protocol::codec::{self, Format};
-use mesh_protocol::disclosure::{LOCATING_VARIABLES, Rule, TeamRule};
+use mesh_protocol::disclosure::{Rule, TeamRule};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::records::copies::is_worth_copying;
-use mesh_protocol::records::name_of_results;
 use mesh_protocol::thunk::{OutputObject, Reduction, Usage};
 use mesh_protocol::tree::{Tree, TreeEntry};
 use mesh_protocol::wire::copies::RunMark;
+use mesh_store::privacy::Cleared;
 use mesh_store::{BuildError, Store};
 use parking_lot::Mutex;
-use serde::Serialize;
 
 use super::effort::Effort;
 use super::exchange::{Exchange, Published};
-use crate::model::command::RecordedCommand;
-use crate::model::places::Places;
-use crate::model::unshared::{Unshareable, Unshared};
+use crate::model::unshared::Unshared;
 use crate::trust::sharing::Sharing;
-
-/// Encoding of a shared key. Its version rises with any change of what is published, or of the rules for host dependencies.
-const KEY: Format = Format { magic: *b"\x89MTEAM\0\x01", bytes_max: 64 << 20 };
 
 /// Tag of the tree with the outputs of the latest run.
 const OUTPUTS: &str = "outputs";
@@ -37,8 +29,8 @@ const OUTPUTS: &str = "outputs";
 #[derive(Debug)]
 pub struct Team {
     pub(super) store: Store,
-    project: String,
-    root: PathBuf,
+    pub(super) project: String,
+    pub(super) root: PathBuf,
     pub(super) rule: Arc<Rule>,
     pub(super) sharing: Sharing,
     pub(super) exchange: Box<dyn Exchange>,
@@ -76,43 +68,15 @@ impl Team {
         }
     }
 
-    /// Returns the places of a command and its shared key, of which `more` is a part; or the reason why it has none.
-    pub(super) fn name(
-        &self,
-        command: &RecordedCommand,
-        more: impl Serialize,
-    ) -> Result<(Places, ThunkName), Unshareable> {
-        let places = Places::of(&command.environment).ok_or(Unshareable::UnfixedEnvironment)?;
-        if !command.directory.starts_with(places.root()) {
-            return Err(Unshareable::OutsideProject);
-        }
-        let mut inquiry = self.store.privacy().inquiry();
-        let owners = command.owners(&mut inquiry);
-        inquiry.check_result(&owners).map_err(Unshareable::of_error)?;
-        let checked = self.rule.check_command(&command.environment, &command.words);
-        checked.map_err(Unshareable::Withheld)?;
-        let variables = command.environment.iter();
-        let variables =
-            variables.filter(|(name, _)| !LOCATING_VARIABLES.iter().any(|it| name == it));
-        let key = (
-            (&self.project, std::env::consts::ARCH, command.compares_times, more),
-            places.encode(command.directory.as_os_str()),
-            Vec::from_iter(command.words.iter().map(|word| places.encode(word))),
-            Vec::from_iter(variables.map(|(name, value)| (name.as_bytes(), places.encode(value)))),
-        );
-        let key = codec::encode(KEY, &key).map_err(Unshareable::of_error)?;
-        Ok((places, name_of_results(Digest::of(&key))))
-    }
-
     /// Returns the results of other members, unless the user has forgotten them or look-ups have not paid.
-    pub(super) fn find(&self, name: ThunkName) -> Vec<Published> {
+    pub(super) fn find(&self, name: Cleared<ThunkName>) -> Vec<Published> {
         if !self.effort.lock().may_look_up() {
             return Vec::new();
         }
         let begun = Instant::now();
         let found = self.exchange.find(name);
         self.effort.lock().count(!found.is_empty(), begun.elapsed());
-        match found.is_empty() || self.store.is_forgotten(name).unwrap_or(true) {
+        match found.is_empty() || self.store.is_forgotten(*name).unwrap_or(true) {
             true => Vec::new(),
             false => found,
         }
@@ -129,7 +93,7 @@ impl Team {
     }
 
     /// Returns the time at which the results under a name were last withdrawn, in seconds since 1970.
-    pub(super) fn withdrawn_at(&self, name: ThunkName) -> Result<Option<u64>, BuildError> {
+    pub(crate) fn withdrawn_at(&self, name: ThunkName) -> Result<Option<u64>, BuildError> {
         Ok(self.store.copies().withdrawn_at(RunMark::named(name.digest()))?)
     }
 
@@ -147,7 +111,7 @@ impl Team {
     /// it also keep the outputs of its run, unless these are cheaper to make again.
     pub(super) fn publish(
         &self,
-        name: ThunkName,
+        name: Cleared<ThunkName>,
         kind: &str,
         result: &[u8],
         run: Option<(BTreeSet<Digest>, Usage)>,
@@ -164,7 +128,7 @@ impl Team {
                 .put_tree_value(&Tree::new(outputs.into_iter().map(file).collect()).ok()?)
                 .ok()
         });
-        self.record(name, kind, result, (tree, Reduction::LOCAL))?;
+        self.record(*name, kind, result, (tree, Reduction::LOCAL))?;
         self.exchange.announce(&self.store, name);
         Ok(())
     }

@@ -5,21 +5,22 @@ use std::sync::Arc;
 use mesh_protocol::disclosure::{ROOT_VARIABLE, Rule, TeamRule};
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
+use mesh_store::privacy::Cleared;
 use mesh_store::{Store, StoreOptions};
 use tempfile::TempDir;
 
 use super::{Exchange, Published};
 use crate::{
-    Evidence, HostDependency, ItemStreams, RecordOptions, RecordedCommand, RecordedEnd, Recorder,
-    Refusal, Role, Uncacheable, Unshared,
+    HostDependency, ItemStreams, RecordOptions, RecordedCommand, RecordedEnd, Recorder, Refusal,
+    Role, Uncacheable, Unshared,
 };
 
 #[derive(Debug)]
 struct SameStore(Store);
 
 impl Exchange for SameStore {
-    fn find(&self, name: ThunkName) -> Vec<Published> {
-        let outputs = self.0.find_recorded(name).unwrap().into_iter().flat_map(|it| it.outputs);
+    fn find(&self, name: Cleared<ThunkName>) -> Vec<Published> {
+        let outputs = self.0.find_recorded(*name).unwrap().into_iter().flat_map(|it| it.outputs);
         let outputs = outputs.filter(|(tag, _)| tag.as_str() != "outputs");
         let published = |object| Published {
             holders: vec![PeerId([1; 32])],
@@ -33,7 +34,7 @@ impl Exchange for SameStore {
         objects.iter().all(|object| self.0.contains(*object))
     }
 
-    fn announce(&self, _: &Store, _: ThunkName) {}
+    fn announce(&self, _: &Store, _: Cleared<ThunkName>) {}
 }
 
 /// Runs a line of the shell in one of the copies.
@@ -69,16 +70,16 @@ async fn a_repeated_result_has_the_usage_of_the_run_that_made_it() {
 async fn an_end_has_each_reason_as_a_variant_and_as_text() {
     let home = tempfile::tempdir().unwrap();
     let end = run(&home, "alice", "date").await;
-    assert_eq!(end.uncacheable, Some(Uncacheable::VolatileProgram("date".to_owned())));
-    assert_eq!(end.doubt.unwrap(), "the output of date is a new one each time");
+    assert_eq!(end.uncacheable, Some(Uncacheable::VolatileProgram("date".into())));
+    assert_eq!(end.uncacheable.unwrap().to_string(), "the output of date is a new one each time");
 
     run(&home, "alice", "pwd").await;
     let end = run(&home, "bob", "pwd").await;
-    let evidence = Evidence::Reported("the script of sh uses pwd".to_owned());
+    let evidence = "the script of sh uses pwd".into();
     let refusal = Refusal::Depends(HostDependency::Path, evidence);
     assert_eq!(end.not_shared, Some(Unshared::ResultRefused("alice".to_owned(), refusal)));
     assert_eq!(
-        end.unshared.unwrap(),
+        end.not_shared.unwrap().to_string(),
         "the result of alice depends on the path of the project: the script of sh uses pwd"
     );
 }

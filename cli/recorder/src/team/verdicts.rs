@@ -1,32 +1,24 @@
-//! Shared verdicts. One result has all tests of a suite that a member has run itself, so that a suite costs one look-up.
+//! Shared verdicts. One result has all tests of a suite that a member has run itself.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mesh_protocol::codec::{self, Format};
-use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
-use mesh_store::BuildError;
 use serde::{Deserialize, Serialize};
 
-use super::portable::{Context, Identity, Part};
+use super::key::SharedKey;
 use super::results::Team;
-use crate::formats::objects::{put_observed, read_object, read_observed};
+use super::runs::{Candidates, Match, Outcome, Runs};
+use crate::formats::objects::read_observed;
 use crate::model::age::RunDate;
 use crate::model::change::Changes;
 use crate::model::command::RecordedCommand;
 use crate::model::fact::{Evidence, HostDependency};
-use crate::model::places::Places;
-use crate::model::text::printable;
+use crate::model::text::Text;
 use crate::model::unshared::{Difference, Refusal, Unshareable, Unshared};
-use crate::replay::inputs::{ChangedInput, InputChecker, Inputs};
+use crate::replay::check::ChangedInput;
+use crate::replay::inputs::{InputChecker, Inputs};
 use crate::replay::outlines::Outlines;
-
-/// Beginning of the tags of such results, and a part of their names.
-const TAG: &str = "verdicts-";
-
-const VERDICTS: Format =
-    Format { magic: *b"\x89MVERDS\x02", bytes_max: limits::SHARED_RESULT_BYTES };
 
 /// The last run of a test on behalf of this member.
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +36,7 @@ pub struct OwnVerdict<'a> {
     /// Its duration.
     pub time: Duration,
     /// Its inputs, or the reason why they are not known.
-    pub inputs: &'a Result<Inputs, String>,
+    pub inputs: &'a Result<Inputs, Text>,
 }
 
 /// A verdict of another member that holds here.
@@ -62,71 +54,51 @@ pub struct TeamVerdict {
     pub inputs: Inputs,
 }
 
-/// The verdicts of one member at one time.
-#[derive(Serialize, Deserialize)]
-struct Snapshot {
-    identity: Identity,
-    parts: Vec<Part>,
-    /// By the digest of name and source.
-    tests: BTreeMap<Digest, Shared>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Shared {
+/// A run of a test.
+#[derive(Debug, Serialize, Deserialize)]
+struct Verdict {
     is_skipped: bool,
     has_failed: bool,
     date: RunDate,
     time: Duration,
-    /// Positions of its parts, or the reason why other members have to run it.
-    parts: Result<[u32; 2], String>,
+}
+
+impl Outcome for Verdict {
+    const TAG: &str = "verdicts-";
 }
 
 /// The verdicts that other members have published for a suite.
+#[derive(Debug)]
 pub struct TeamVerdicts<'t> {
-    team: &'t Team,
-    places: Places,
-    identity: Identity,
-    snapshots: Vec<(String, Snapshot)>,
-    /// Own observations for the parts that were compared, by the positions of snapshot and part.
-    compared: BTreeMap<(usize, u32), Result<Digest, Refusal>>,
+    key: SharedKey<'t>,
+    candidates: Candidates<Verdict>,
     checker: InputChecker,
 }
 
-impl std::fmt::Debug for TeamVerdicts<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.places.fmt(f)
-    }
-}
-
-fn id_of(places: &Places, name: &str, source: &str) -> Digest {
-    Digest::of(&[name.as_bytes(), &[0xff], &places.encode(source.as_ref())].concat())
+fn id_of(key: &SharedKey<'_>, name: &str, source: &str) -> Digest {
+    Digest::of(&[name.as_bytes(), &[0xff], &key.places.encode(source.as_ref())].concat())
 }
 
 impl Team {
-    /// Returns the shared key of the suite that a command lists, or the reason why it has none.
-    pub fn suite_key(&self, listing: &RecordedCommand) -> Result<ThunkName, Unshareable> {
-        Ok(self.name(listing, TAG)?.1)
+    fn key_of_suite(&self, listing: &RecordedCommand) -> Result<SharedKey<'_>, Unshareable> {
+        Ok(SharedKey { is_test: true, ..SharedKey::of_command(self, listing, Verdict::TAG)? })
     }
 
-    /// Looks up the verdicts for the suite that a command lists.
-    pub fn verdicts(&self, listing: &RecordedCommand) -> Option<TeamVerdicts<'_>> {
-        let (places, name) = self.name(listing, TAG).ok()?;
-        // A dishonest member cannot fill the memory with many results of the largest size.
-        let mut bytes = 0;
-        let found = self.find(name).into_iter().take_while(|it| {
-            bytes += it.object.length;
-            bytes <= 4 * limits::SHARED_RESULT_BYTES
-        });
-        let snapshots = found
-            .filter_map(|it| Some((it.member, read_object(&self.store, VERDICTS, it.object)?)));
-        Some(TeamVerdicts {
-            team: self,
-            identity: Identity::of(&places),
-            places,
-            snapshots: snapshots.collect(),
-            compared: BTreeMap::new(),
-            checker: InputChecker::new(self.store.clone()),
-        })
+    /// Returns the shared key of the suite that a command lists, or the reason why it has none.
+    pub fn suite_key(&self, listing: &RecordedCommand) -> Result<ThunkName, Unshareable> {
+        Ok(self.key_of_suite(listing)?.name)
+    }
+
+    /// Looks up the verdicts for the suite that a command lists. They also hold for sources that differ in code which the
+    /// tests have not used.
+    pub fn verdicts(
+        &self,
+        listing: &RecordedCommand,
+        outlines: Outlines,
+    ) -> Option<TeamVerdicts<'_>> {
+        let key = self.key_of_suite(listing).ok()?;
+        let checker = InputChecker::with_outlines(self.store.clone(), outlines);
+        Some(TeamVerdicts { candidates: Candidates::of_team(&key), key, checker })
     }
 
     /// Publishes verdicts of the suite that a command lists.
@@ -134,124 +106,68 @@ impl Team {
         &self,
         listing: &RecordedCommand,
         verdicts: impl Iterator<Item = OwnVerdict<'a>>,
-    ) -> Result<(), BuildError> {
-        let Ok((places, name)) = self.name(listing, TAG) else { return Ok(()) };
-        let context = Context { team: self, places: &places, is_test: true };
-        let (mut parts, mut positions) = (Vec::new(), BTreeMap::new());
-        let mut position_of = |object: Digest| {
-            let export = || {
-                let observed =
-                    read_observed(&self.store, object).ok_or(Unshareable::InputsCollected)?;
-                let part = context.export(&observed, &Changes::new())?;
-                let at = parts.iter().position(|known| *known == part).unwrap_or(parts.len());
-                parts.extend((at == parts.len()).then_some(part));
-                Ok::<_, Unshareable>(at as u32)
+    ) -> Result<(), Unshareable> {
+        let key = self.key_of_suite(listing)?;
+        let (mut runs, mut positions) = (Runs::new(&key), BTreeMap::new());
+        for OwnVerdict { name, source, is_skipped, has_failed, date, time, inputs } in verdicts {
+            let position_of = |object: Digest| {
+                let export = || {
+                    let observed =
+                        read_observed(&self.store, object).ok_or(Unshareable::InputsCollected)?;
+                    Ok::<_, Unshareable>(runs.position_of(key.export(&observed, &Changes::new())?))
+                };
+                let position = positions.entry(object).or_insert_with(export);
+                position.clone().map_err(|reason| reason.to_string().into())
             };
-            positions
-                .entry(object)
-                .or_insert_with(export)
-                .clone()
-                .map_err(|reason| reason.to_string())
-        };
-        let tests = verdicts.map(|verdict| {
-            let OwnVerdict { name, source, is_skipped, has_failed, date, time, inputs } = verdict;
-            let parts = inputs.clone().and_then(|inputs| {
-                let [first, own] = inputs.parts();
-                Ok([position_of(first)?, position_of(own)?])
-            });
-            (id_of(&places, name, source), Shared { is_skipped, has_failed, date, time, parts })
-        });
-        let tests = BTreeMap::from_iter(tests);
-        // The verdicts of a suite that exceeds the limit stay here.
-        let is_empty = tests.is_empty();
-        let snapshot =
-            codec::encode(VERDICTS, &Snapshot { identity: Identity::of(&places), parts, tests });
-        snapshot.ok().filter(|_| !is_empty).map_or(Ok(()), |it| self.publish(name, TAG, &it, None))
+            let parts =
+                inputs.clone().and_then(|it| it.parts().into_iter().map(position_of).collect());
+            runs.add(
+                id_of(&key, name, source),
+                parts,
+                Verdict { is_skipped, has_failed, date, time },
+            );
+        }
+        if runs.outcomes().next().is_some() { runs.publish(&key, None) } else { Ok(()) }
     }
 }
 
 impl TeamVerdicts<'_> {
-    /// Also accepts verdicts for sources that differ in code which the tests have not used.
-    #[must_use]
-    pub fn with_outlines(self, outlines: Outlines) -> Self {
-        Self { checker: InputChecker::with_outlines(self.team.store.clone(), outlines), ..self }
-    }
-
     /// Returns a verdict of a test that holds here, or else the refusal of the one that comes closest.
     pub fn find(&mut self, name: &str, source: &str) -> Option<Result<TeamVerdict, Unshared>> {
-        let (id, mut closest) = (id_of(&self.places, name, source), None::<(Refusal, usize)>);
-        let (all, now) = (0..self.snapshots.len(), RunDate::now());
-        for at in all.clone() {
-            match self.check(at, id, |it| !it.has_failed && it.date.lasts_until(now)) {
-                Some(Ok(verdict)) => {
-                    let has_failed =
-                        |at: &usize| matches!(self.check(*at, id, |it| it.has_failed), Some(Ok(_)));
-                    let Some(at) = all.clone().find(has_failed) else { return Some(Ok(verdict)) };
-                    let reason = "it has failed with these inputs".to_owned();
-                    closest = Some((Unshareable::Reported(reason).into(), at));
-                    break;
-                }
-                Some(Err(refusal))
-                    if closest.as_ref().is_none_or(|(it, _)| refusal.is_closer(it)) =>
-                {
-                    closest = Some((refusal, at));
-                }
-                _ => {}
-            }
+        let Self { key, candidates, checker } = self;
+        let (test, now) = ((&*key, id_of(key, name, source)), RunDate::now());
+        let mut adopt = |run: Match<'_, Verdict>| adopt(&run, key, checker);
+        let is_pass = |it: &Verdict| !it.has_failed && it.date.lasts_until(now);
+        let (mut found, mut member) = candidates.find(test, is_pass, &mut adopt)?;
+        if found.is_ok()
+            && let Some((Ok(_), other)) = candidates.find(test, |it| it.has_failed, &mut adopt)
+        {
+            let reason = Unshareable::Reported("it has failed with these inputs".into());
+            (found, member) = (Err(reason.into()), other);
         }
-        closest.map(|(refusal, at)| {
-            Err(Unshared::VerdictRefused(self.snapshots[at].0.clone(), refusal))
-        })
+        Some(found.map_err(|refusal| Unshared::VerdictRefused(member, refusal)))
     }
+}
 
-    fn check(
-        &mut self,
-        at: usize,
-        id: Digest,
-        is_wanted: impl Fn(&Shared) -> bool,
-    ) -> Option<Result<TeamVerdict, Refusal>> {
-        let (member, Snapshot { identity, parts, tests }) = &self.snapshots[at];
-        let Shared { is_skipped, date, time, parts: positions, .. } =
-            tests.get(&id).filter(|it| is_wanted(it))?;
-        let positions = match positions {
-            Ok(positions) => positions,
-            Err(reason) => return Some(Err(Unshareable::Reported(printable(reason)).into())),
-        };
-        let [first, own] = positions.map(|position| parts.get(position as usize));
-        let (first, own) = (first?, own?);
-        let context = Context { team: self.team, places: &self.places, is_test: true };
-        let mut import = |position: u32, part: &Part| {
-            let compare = || {
-                let stored = put_observed(&self.team.store, &context.import(part)?.into());
-                stored.map_err(|error| Unshareable::of_error(error).into())
-            };
-            self.compared.entry((at, position)).or_insert_with(compare).clone()
-        };
-        let mut check = || {
-            for part in [first, own] {
-                part.check_dependencies(identity, &self.identity)?;
-            }
-            // No file shows why a test was skipped.
-            let differs = |dependency: &HostDependency| {
-                *is_skipped && identity.differs(&self.identity, *dependency)
-            };
-            if let Some(dependency) =
-                [HostDependency::User, HostDependency::Machine].into_iter().find(differs)
-            {
-                return Err(Refusal::Depends(dependency, Evidence::Skipped));
-            }
-            let inputs =
-                Inputs::of_parts([import(positions[0], first)?, import(positions[1], own)?]);
-            match self.checker.changed(&inputs) {
-                Some(ChangedInput::Content(file) | ChangedInput::Output(file)) => {
-                    return Err(Refusal::Differs(context.shown(&file), Difference::Content));
-                }
-                Some(change) => return Err(Unshareable::of_error(change).into()),
-                None => {}
-            }
-            let (is_skipped, date, time) = (*is_skipped, *date, *time);
-            Ok(TeamVerdict { member: member.clone(), is_skipped, date, time, inputs })
-        };
-        Some(check())
+fn adopt(
+    run: &Match<'_, Verdict>,
+    key: &SharedKey<'_>,
+    checker: &mut InputChecker,
+) -> Result<TeamVerdict, Refusal> {
+    let Verdict { is_skipped, date, time, .. } = *run.outcome;
+    // No file shows why a test was skipped.
+    let properties = [HostDependency::User, HostDependency::Machine];
+    if let Some(dependency) = properties.into_iter().find(|it| is_skipped && run.differs_in(*it)) {
+        return Err(Refusal::Depends(dependency, Evidence::Skipped.into()));
+    }
+    let parts = run.store_inputs()?.try_into().map_err(|_| Unshareable::InputsCollected)?;
+    let (inputs, member) =
+        (Inputs::of_parts(parts), run.source.map_or_default(|it| it.member.clone()));
+    match checker.changed(&inputs) {
+        Some(ChangedInput::Content(file) | ChangedInput::Output(file)) => {
+            Err(Refusal::Differs(key.shown(&file), Difference::Content))
+        }
+        Some(change) => Err(Unshareable::of_error(change).into()),
+        None => Ok(TeamVerdict { member, is_skipped, date, time, inputs }),
     }
 }

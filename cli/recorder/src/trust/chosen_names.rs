@@ -28,7 +28,7 @@ fn mark_of(workspace: &Path, outer: &str, inner: &str) -> Digest {
 }
 
 /// Returns the names of the marks for what an action has chosen.
-pub fn chosen_names(
+pub(crate) fn chosen_names(
     store: &Store,
     workspace: &Path,
     action: &Action,
@@ -104,7 +104,7 @@ impl NameSearch {
         }
         let check_pair = |outer: &str, inner: &str| {
             let refusal = || format!("{outer:?} has a name that may come from something private");
-            let is_free = sharing.is_free_object(mark_of(&self.workspace, outer, inner));
+            let is_free = sharing.check_object(mark_of(&self.workspace, outer, inner)).is_ok();
             is_free.ok_or_else(|| OnlyHere::of_text(&refusal()))
         };
         for (inner, entry) in

@@ -163,8 +163,8 @@ impl ClientPlaces {
     /// Checks that a file or a directory of the user may be sent.
     pub(super) fn check(&self, place: &Path) -> Result<(), OnlyHere> {
         match place.starts_with(&self.workspace) {
-            true => self.sharing.check_content(place),
-            false => self.sharing.check_declared(place, self.root_of(place)),
+            true => self.sharing.check_content(place).map(drop),
+            false => self.sharing.check_declared(place, self.root_of(place)).map(drop),
         }
     }
 

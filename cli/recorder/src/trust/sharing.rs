@@ -9,6 +9,7 @@ use std::sync::{Arc, LazyLock};
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::name::Digest;
 use mesh_store::Store;
+use mesh_store::privacy::Cleared;
 use mesh_store::privacy::{
     self, Inquiry, Naming, Owners, Privacy, has_credentials, has_secret_name,
 };
@@ -163,27 +164,27 @@ impl Sharing {
     }
 
     /// Checks that the projects of the command let it leave.
-    pub(crate) fn check_command(&self) -> Result<(), OnlyHere> {
+    pub(crate) fn check_command(&self) -> Result<Cleared, OnlyHere> {
         self.check(|_| self.owners.clone())
     }
 
     /// Checks the same for a path. To name a file lifts no restriction of its project.
-    pub(crate) fn check_owners(&self, path: &Path) -> Result<(), OnlyHere> {
+    pub(crate) fn check_owners(&self, path: &Path) -> Result<Cleared, OnlyHere> {
         self.check(|inquiry| inquiry.of_path(path).projects())
     }
 
     /// Checks the same for a link, and that it is not private. Nothing else may show that its target is.
-    pub(crate) fn check_link(&self, link: &Path) -> Result<(), OnlyHere> {
+    pub(crate) fn check_link(&self, link: &Path) -> Result<Cleared, OnlyHere> {
         self.check(|inquiry| inquiry.of_link(link))
     }
 
     /// Checks the projects of everything at or below a path.
-    pub(crate) fn check_owners_below(&self, path: &Path) -> Result<(), OnlyHere> {
+    pub(crate) fn check_owners_below(&self, path: &Path) -> Result<Cleared, OnlyHere> {
         self.check(|inquiry| inquiry.projects_at(path))
     }
 
     /// Checks that files are not private, and were not made from private ones.
-    pub(super) fn check_origins(&self, files: &[&Path]) -> Result<(), OnlyHere> {
+    pub(super) fn check_origins(&self, files: &[&Path]) -> Result<Cleared, OnlyHere> {
         self.check(|inquiry| {
             let mut owners = Owners::default();
             files.iter().for_each(|it| _ = owners.add(&inquiry.of_path(it)));
@@ -191,7 +192,7 @@ impl Sharing {
         })
     }
 
-    fn check(&self, find: impl FnOnce(&mut Inquiry) -> Owners) -> Result<(), OnlyHere> {
+    fn check(&self, find: impl FnOnce(&mut Inquiry) -> Owners) -> Result<Cleared, OnlyHere> {
         let mut inquiry = self.inquiry.lock();
         let owners = find(&mut inquiry);
         let checked = if self.is_for_results {
@@ -202,9 +203,9 @@ impl Sharing {
         checked.map_err(OnlyHere::of_error)
     }
 
-    /// Returns true unless an object was made from something that stays here.
-    pub(super) fn is_free_object(&self, name: Digest) -> bool {
-        self.check(|_| self.privacy.of_object(name)).is_ok()
+    /// Checks that an object was not made from something that stays here.
+    pub(super) fn check_object(&self, name: Digest) -> Result<Cleared, OnlyHere> {
+        self.check(|_| self.privacy.of_object(name))
     }
 
     /// Gives an object the owners of a file with its content, instead of those of what else had that content.
@@ -309,7 +310,7 @@ impl Sharing {
     }
 
     /// Checks that the bytes of a file, or the names in a directory, may be sent.
-    pub(crate) fn check_content(&self, place: &Path) -> Result<(), OnlyHere> {
+    pub(crate) fn check_content(&self, place: &Path) -> Result<Cleared, OnlyHere> {
         self.check_owners(place)?;
         let is_private = |at: &Path| self.is_closed(at) || has_secret_name(at);
         let is_open = |root: &PathBuf| {
@@ -337,8 +338,15 @@ impl Sharing {
 
     /// Checks the same for a declared input of an action, which need not be in the project. The permissions of the
     /// directories above `root` do not count.
-    pub(super) fn check_declared(&self, place: &Path, root: Option<&Path>) -> Result<(), OnlyHere> {
-        let Err(refusal) = self.check_content(place) else { return Ok(()) };
+    pub(super) fn check_declared(
+        &self,
+        place: &Path,
+        root: Option<&Path>,
+    ) -> Result<Cleared, OnlyHere> {
+        let refusal = match self.check_content(place) {
+            Ok(cleared) => return Ok(cleared),
+            Err(refusal) => refusal,
+        };
         if self.has_private_way(place, root) || has_credentials(place) {
             Err(refusal)
         } else {
@@ -363,9 +371,9 @@ impl Sharing {
     }
 
     /// Checks that the size, owner and times of a file may be sent.
-    pub(crate) fn check_metadata(&self, file: &Path) -> Result<(), OnlyHere> {
+    pub(crate) fn check_metadata(&self, file: &Path) -> Result<Cleared, OnlyHere> {
         match file.parent().map(|directory| self.check_content(directory)) {
-            Some(Ok(())) => Ok(()),
+            Some(Ok(cleared)) => Ok(cleared),
             _ => self.check_content(file),
         }
     }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_store::Store;
+use mesh_store::privacy::Cleared;
 use mesh_store::privacy::has_secret_name;
 
 use super::chosen_names::NameSearch;
@@ -45,11 +46,11 @@ impl Sources {
     }
 
     /// Checks that an input may be sent, or the names in a directory if there is no content. `path` is that in its action.
-    pub(crate) fn check(&self, path: &Path, content: Option<Digest>) -> Result<(), OnlyHere> {
+    pub(crate) fn check(&self, path: &Path, content: Option<Digest>) -> Result<Cleared, OnlyHere> {
         let ClientPlaces { workspace, client, sharing, .. } = &self.places;
         let own = workspace.join(path);
         let Some(content) = content else {
-            return if own.exists() { sharing.check_owners(&own) } else { Ok(()) };
+            return if own.exists() { sharing.check_owners(&own) } else { sharing.check_command() };
         };
         let (mut has_original, mut of_user) = (false, Vec::new());
         for original in std::iter::once(own.clone()).chain(client.originals(path)) {
@@ -68,7 +69,8 @@ impl Sources {
                 break;
             }
         }
-        let fault = if !sharing.is_free_object(content) {
+        let cleared = sharing.check_object(content);
+        let fault = if cleared.is_err() {
             "may have been made from something private".to_owned()
         } else if has_secret_name(&own) {
             "has the name of a private file".to_owned()
@@ -84,7 +86,7 @@ impl Sources {
         {
             format!("was made by Bazel itself, which can read private files: {private}")
         } else {
-            return Ok(());
+            return cleared;
         };
         // An output base can be in the workspace.
         let is_same = |place: &&PathBuf| {
@@ -95,7 +97,12 @@ impl Sources {
             return Err(OnlyHere::of_text(&format!("{} {fault}", path.display())));
         };
         sharing.own_object(content, source);
-        Ok(())
+        sharing.check_owners(source)
+    }
+
+    /// Checks the files of an image, which its user has imported for the team.
+    pub(crate) fn check_image(&self) -> Result<Cleared, OnlyHere> {
+        self.places.sharing.check_command()
     }
 
     /// Checks that the words and variables of an action may be sent.

@@ -7,20 +7,22 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use mesh_events::Event;
 use mesh_protocol::name::Digest;
-use mesh_protocol::sched::offload::{Input, Offloader, Reach};
+use mesh_protocol::sched::offload::{Input, Need, Offloader, Reach};
 use mesh_recorder::team::ActionCache;
-use mesh_recorder::{Action, ActionImage, ActionPlanner, BuildError, RemotePlanner};
+use mesh_recorder::{
+    Action, ActionEnd, ActionImage, ActionPlanner, BuildError, ErrorKind, OnlyHere, RecordOptions,
+    RecordedCommand, RecordedEnd, Recorder, RemotePlanner, Uncacheable, Workspace,
+};
 use mesh_sandbox::BestEngine;
 use mesh_store::Store;
 use tokio::sync::watch;
 use tokio::task::{block_in_place, spawn_blocking};
 
-use super::{ActionRun, Runner, Submitted};
+use super::Client;
 use crate::session::UPDATE_INTERVAL;
 use crate::team::ThroughNode;
-use crate::{Session, SessionOptions, workers};
+use crate::{Command, Items, Session, SessionOptions, workers};
 
 /// Time without work after which a stretch ends.
 const IDLE: Duration = Duration::from_secs(10);
@@ -28,9 +30,27 @@ const IDLE: Duration = Duration::from_secs(10);
 /// Returns the imported image that has a name.
 pub type Images = Arc<dyn Fn(&str) -> Option<ActionImage> + Send + Sync>;
 
+/// An action that has ended.
+#[derive(Clone, Debug)]
+pub struct ActionRun {
+    /// Its end.
+    pub end: ActionEnd,
+    /// Name of the other member that has made it.
+    pub member: Option<String>,
+    /// True if it is that of an earlier run.
+    pub is_reused: bool,
+    /// Reason why it will not be reused.
+    pub uncacheable: Option<Uncacheable>,
+}
+
 /// Runs actions, and finds their results.
 pub struct Actions {
-    runner: Arc<Runner>,
+    store: Store,
+    options: SessionOptions,
+    engine: Arc<BestEngine>,
+    planner: Arc<Result<ActionPlanner, OnlyHere>>,
+    /// See [`Client::is_stopped`].
+    is_stopped: watch::Sender<bool>,
     images: Images,
     current: tokio::sync::Mutex<Weak<Stretch>>,
 }
@@ -38,7 +58,7 @@ pub struct Actions {
 /// A stretch of work.
 struct Stretch {
     session: Session,
-    cache: Arc<ActionCache>,
+    workspace: Arc<Workspace>,
     /// True if it was used since its keeper has last looked.
     is_used: AtomicBool,
     /// True if it takes no more work.
@@ -58,14 +78,8 @@ impl Actions {
         let is_local = options.policy.reach == Reach::Here;
         let planner =
             planner.map(|it| ActionPlanner::new(store.clone(), it, directory.clone(), is_local));
-        let runner = Arc::new(Runner {
-            store: store.clone(),
-            options,
-            engine,
-            planner,
-            is_stopped: Default::default(),
-        });
-        Self { runner, images, current: Default::default() }
+        let (planner, (is_stopped, current)) = (Arc::new(planner), Default::default());
+        Self { store: store.clone(), options, engine, planner, is_stopped, images, current }
     }
 
     /// Returns the imported image that has a name.
@@ -76,41 +90,68 @@ impl Actions {
     /// Returns the result that an action would have here, if this member has it, or with `asks_others`, another one.
     pub async fn find(&self, action: Digest, label: &str, asks_others: bool) -> Option<ActionRun> {
         let (stretch, images) = (self.stretch().await, Arc::clone(&self.images));
-        let found = spawn_blocking(move || stretch.cache.find(action, &*images, asks_others));
+        let workspace = Arc::clone(&stretch.workspace);
+        let found = spawn_blocking(move || workspace.cache.find(action, &*images, asks_others));
         let (end, member) = found.await.ok()??;
-        self.runner.note_products(&end);
-        let run = ActionRun { is_reused: true, ..ActionRun::of(end, member) };
-        self.runner.options.events.emit(&Event::CommandEnded(run.event(label)));
-        Some(run)
+        stretch.workspace.note_products(&end);
+        let reused = RecordedEnd { is_reused: true, usage: end.usage, ..RecordedEnd::default() };
+        let ran = (&reused, member.as_deref());
+        stretch.session.reporter.ended(None, vec![label.to_owned()], ran, Duration::ZERO);
+        Some(ActionRun { end, member, is_reused: true, uncacheable: None })
     }
 
     /// Runs an action. Dropping the future ends it.
     pub async fn run(&self, action: Action) -> Result<ActionRun, BuildError> {
-        let stretch = self.stretch().await;
-        let (runner, cache) = (Arc::clone(&self.runner), Arc::clone(&stretch.cache));
-        stretch.session.submit(Submitted { action: Arc::new(action), runner, cache }).await
+        self.submit(&*self.stretch().await, Arc::new(action)).await
     }
 
     /// Runs an action in place of its result, which all members lose if the run contradicts it.
     pub async fn rerun(&self, action: Action) -> Result<ActionRun, BuildError> {
         let (stretch, action) = (self.stretch().await, Arc::new(action));
-        let (runner, cache) = (Arc::clone(&self.runner), Arc::clone(&stretch.cache));
+        let cache = &stretch.workspace.cache;
         let old = block_in_place(|| cache.find(action.digest, &*self.images, true));
-        let run = stretch
-            .session
-            .submit(Submitted { action: Arc::clone(&action), runner, cache })
-            .await?;
+        let run = self.submit(&stretch, Arc::clone(&action)).await?;
         if let Some((old, _)) = old {
-            block_in_place(|| stretch.cache.replace(&action, &old, &run.end))?;
+            block_in_place(|| cache.replace(&action, &old, &run.end))?;
         }
         Ok(run)
+    }
+
+    async fn submit(
+        &self,
+        stretch: &Stretch,
+        action: Arc<Action>,
+    ) -> Result<ActionRun, BuildError> {
+        let Self { store, options, engine, is_stopped, .. } = self;
+        let workspace = Arc::clone(&stretch.workspace);
+        let attempts = stretch.session.submit(Command {
+            command: RecordedCommand::of_action(Arc::clone(&action), &options.directory),
+            options: RecordOptions { is_new: true, ..RecordOptions::default() },
+            need: Need::Anywhere,
+            items: Items::new(),
+            recorder: Recorder::new(store.clone(), &options.home)
+                .for_actions(Arc::clone(&workspace)),
+            caller: Client {
+                action,
+                workspace,
+                engine: Arc::clone(engine),
+                events: options.events.clone(),
+                is_stopped: is_stopped.clone(),
+            },
+        });
+        match attempts.await?.end.transpose()? {
+            Some((RecordedEnd { action: Some(end), uncacheable, .. }, member)) => {
+                Ok(ActionRun { end, member, is_reused: false, uncacheable })
+            }
+            _ => Err(BuildError::new(ErrorKind::Unavailable, "no more actions start")),
+        }
     }
 
     /// Waits until the actions whose futures were dropped have ended. A runtime that shuts down earlier would fail their
     /// threads, which it cannot cancel.
     pub async fn stop(&self) {
-        self.runner.is_stopped.send_replace(true);
-        self.runner.is_stopped.closed().await;
+        self.is_stopped.send_replace(true);
+        self.is_stopped.closed().await;
     }
 
     async fn stretch(&self) -> Arc<Stretch> {
@@ -119,24 +160,22 @@ impl Actions {
             stretch.is_used.store(true, Ordering::Relaxed);
             return stretch;
         }
-        let Runner { store, options, .. } = &*self.runner;
+        let Self { store, options, planner, .. } = self;
         let SessionOptions { home, directory, shared, rule, .. } = options;
         let exchange = Box::new(ThroughNode(home.clone(), Arc::clone(rule)));
         let is_local = options.policy.reach == Reach::Here;
         let cache = ActionCache::new(store, (rule, directory, shared), is_local, exchange);
+        let (directory, planner) = (directory.clone(), Arc::clone(planner));
+        let workspace = Arc::new(Workspace { store: store.clone(), directory, planner, cache });
         let session = Session::open(store, options.clone()).await;
         session.board().set_mixed();
         // A client sends each action as soon as it is ready, so a free core should not wait for another one.
         session.board().apply(Input::Last(true));
         block_in_place(|| session.update(|| 0));
         let (is_used, is_over) = Default::default();
-        let stretch = Arc::new(Stretch { session, cache: Arc::new(cache), is_used, is_over });
+        let stretch = Arc::new(Stretch { session, workspace, is_used, is_over });
         *current = Arc::downgrade(&stretch);
-        tokio::spawn(keep(
-            Arc::clone(&stretch),
-            options.clone(),
-            self.runner.is_stopped.subscribe(),
-        ));
+        tokio::spawn(keep(Arc::clone(&stretch), options.clone(), self.is_stopped.subscribe()));
         stretch
     }
 }

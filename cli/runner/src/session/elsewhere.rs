@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use mesh_events::{Event, LeaseUpdate};
+use mesh_events::{Event, Events, LeaseUpdate};
 use mesh_node::control::{Answerer, BuildSession};
 use mesh_node::driver::Board;
 use mesh_protocol::name::{OutputRef, ThunkName};
@@ -20,6 +20,7 @@ use mesh_recorder::{
 use mesh_store::Store;
 use parking_lot::Mutex;
 
+use super::sandboxed::{self, Executed, Outcome, Sandboxes};
 use crate::experience::Experience;
 use crate::session::UPDATE_INTERVAL;
 use crate::{Items, Session, SessionOptions, workers};
@@ -52,7 +53,7 @@ struct Holders {
 
 /// Origin of the result of such a thunk.
 #[derive(Clone, Copy, Default)]
-pub(crate) enum Maker {
+enum Maker {
     #[default]
     Memo,
     /// A copy on this machine.
@@ -66,6 +67,40 @@ pub(crate) struct Offer<'a> {
     pub(crate) id: WorkId,
     pub(crate) command: &'a RecordedCommand,
     pub(crate) items: &'a Items,
+}
+
+/// The sandboxes of the other members, for one offer.
+struct Members<'a> {
+    elsewhere: &'a Elsewhere,
+    recorder: &'a Recorder,
+    offer: &'a Offer<'a>,
+    prediction: Prediction,
+}
+
+impl Sandboxes for Members<'_> {
+    fn plan(&self, options: RecordOptions) -> Result<RemoteCommand, OnlyHere> {
+        let (command, planning) = (self.offer.command, self.events().planning());
+        let action = self.recorder.plan_action(command);
+        drop(planning);
+        action.unwrap_or_else(|| self.elsewhere.plan(command.clone(), &self.prediction, options))
+    }
+
+    async fn execute(&self, command: &mut RemoteCommand) -> Result<Executed, OnlyHere> {
+        let (Self { elsewhere, offer, .. }, name) = (self, command.name);
+        let find = || elsewhere.store.find_reduction(name).ok().flatten();
+        let is_known = find().is_some();
+        let maker = elsewhere.force((offer.session, offer.id), command).await?;
+        let result = find().and_then(|it| command.result(&it)).ok_or(OnlyHere::ResultLost)?;
+        Ok(Executed::Reported { result, is_known, member: elsewhere.name_of(maker) })
+    }
+
+    fn events(&self) -> &Events {
+        &self.elsewhere.options.events
+    }
+
+    fn note_own_run(&self) {
+        self.elsewhere.needs_own_runs.store(true, Ordering::Relaxed);
+    }
 }
 
 /// An offer whose thunk stops if its caller gives up.
@@ -83,9 +118,6 @@ impl Drop for OpenOffer<'_> {
         }
     }
 }
-
-/// End of a command, or the reason why it comes back.
-type Outcome = Result<Ran, (Return, OnlyHere)>;
 
 impl Elsewhere {
     pub(crate) fn new(store: &Store, node: &BuildSession, options: &SessionOptions) -> Self {
@@ -188,43 +220,22 @@ impl Elsewhere {
         offer: &Offer<'_>,
         mut options: RecordOptions,
     ) -> Result<Outcome, BuildError> {
-        let refused = |reason| Ok(Err((Return::Refused, reason)));
-        let prediction = match self.predict(recorder, (offer.command, options), offer.items) {
-            Ok(prediction) => prediction,
-            Err(reason) => return refused(reason),
+        let is_action = offer.command.action.is_some();
+        let prediction = match is_action {
+            // The planner of actions learns for each kind.
+            true => Ok(Prediction::default()),
+            false => self.predict(recorder, (offer.command, options), offer.items),
+        };
+        let members = match prediction {
+            Ok(prediction) => Members { elsewhere: self, recorder, offer, prediction },
+            Err(reason) => return Ok(Err((Return::Refused, reason))),
         };
         options.is_new |= self.needs_own_runs.load(Ordering::Relaxed);
-        loop {
-            let mut planned = match self.plan(offer.command.clone(), &prediction, options) {
-                Ok(planned) => planned,
-                Err(reason) => return refused(reason),
-            };
-            let is_known = self.store.find_reduction(planned.name)?.is_some();
-            let maker = match self.force((offer.session, offer.id), &mut planned).await {
-                Ok(maker) => maker,
-                Err(reason) => return Ok(Err((Return::NoResult, reason))),
-            };
-            let _planning = self.options.events.planning();
-            let reduction = self.store.find_reduction(planned.name)?;
-            let Some(result) = reduction.and_then(|it| planned.result(&it)) else {
-                return refused(OnlyHere::ResultLost);
-            };
-            let is_of_others = recorder.has_other_answers(&planned, &result);
-            match recorder.adopt(&planned, &result, is_known || is_of_others)? {
-                Ok(end) => return Ok(Ok((end, self.name_of(maker)))),
-                // The memo has the result for other files.
-                Err(_) if is_of_others && !options.is_new => options.is_new = true,
-                Err(OnlyHere::NeedsOwnRun) if !options.is_new => {
-                    options.is_new = true;
-                    self.needs_own_runs.store(true, Ordering::Relaxed);
-                }
-                Err(reason) => return refused(reason),
-            }
-        }
+        sandboxed::run(&members, recorder, (options, is_action)).await
     }
 
     /// Forces the thunk of a command, and answers its queries meanwhile.
-    pub(crate) async fn force(
+    async fn force(
         &self,
         (session, id): (&Session, WorkId),
         command: &mut RemoteCommand,
@@ -235,7 +246,8 @@ impl Elsewhere {
         let output = OutputRef { thunk: name, tag: command.tag.clone() };
         self.offers.lock().insert(name, Holders::default());
         let _open = OpenOffer { elsewhere: self, session, name };
-        let offered = session.driver().offer(id, Arc::clone(&command.thunk), output);
+        let offered =
+            session.driver().offer(command.cleared.with(id), Arc::clone(&command.thunk), output);
         let answer = tokio::select! {
             biased;
             answer = offered => answer.map_err(|error| error.reason.to_string()),
@@ -255,7 +267,7 @@ impl Elsewhere {
             .map_err(|text| command.refusal.clone().unwrap_or(OnlyHere::NoResult(text)))
     }
 
-    pub(crate) fn name_of(&self, maker: Maker) -> Option<String> {
+    fn name_of(&self, maker: Maker) -> Option<String> {
         let member = match maker {
             Maker::Memo => return Some("another member".to_owned()),
             Maker::Own => return None,
@@ -269,6 +281,3 @@ impl Elsewhere {
         Some(names.entry(member).or_insert_with(short).clone())
     }
 }
-
-/// End of a command, with the name of the other member that ran it.
-pub type Ran = (RecordedEnd, Option<String>);

@@ -3,6 +3,7 @@
 
 mod elsewhere;
 pub(crate) mod reporter;
+pub(crate) mod sandboxed;
 mod turn;
 
 use std::path::PathBuf;
@@ -22,8 +23,8 @@ use mesh_sandbox::BestEngine;
 use mesh_store::Store;
 
 use self::elsewhere::Elsewhere;
-pub use self::elsewhere::Ran;
 use self::reporter::Reporter;
+pub use self::sandboxed::Ran;
 pub use self::turn::Turn;
 use crate::replacing;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mesh_events::{CommandEnd, Event, Events, ReturnCause};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::offload::WorkId;
-use mesh_recorder::{OnlyHere, RecordedCommand, RecordedEnd, RemoteCommand};
+use mesh_recorder::{OnlyHere, RecordedEnd, RemoteCommand};
 
 use crate::SessionOptions;
 
@@ -45,13 +45,13 @@ impl Reporter {
     pub(crate) fn ended(
         &self,
         id: Option<WorkId>,
-        command: &RecordedCommand,
+        argv: Vec<String>,
         (end, member): (&RecordedEnd, Option<&str>),
         time: Duration,
     ) {
         self.events.emit(&Event::CommandEnded(CommandEnd {
             id,
-            argv: texts(&command.words),
+            argv,
             code: end.code,
             is_reused: end.is_reused,
             is_disturbed: end.is_disturbed,
@@ -71,6 +71,6 @@ impl Reporter {
     }
 }
 
-pub(crate) fn texts(all: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Vec<String> {
+fn texts(all: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Vec<String> {
     all.into_iter().map(|it| it.as_ref().to_string_lossy().into_owned()).collect()
 }

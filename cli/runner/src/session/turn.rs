@@ -3,15 +3,14 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use mesh_events::{CommandEnd, Event};
+use mesh_events::Event;
 use mesh_node::driver::Place;
 use mesh_protocol::sched::offload::{Ending, Input, Need, Return, WorkId};
-use mesh_recorder::{
-    BuildError, OnlyHere, RecordOptions, RecordedCommand, RecordedEnd, Recorder, RemoteCommand,
-};
+use mesh_recorder::{BuildError, OnlyHere, RecordOptions, RecordedCommand, RecordedEnd, Recorder};
 use tokio::sync::mpsc;
 
-use super::elsewhere::{Offer, Ran};
+use super::elsewhere::Offer;
+use super::sandboxed::Ran;
 use crate::{Items, Session};
 
 /// A command that has not ended. Dropping it frees its place.
@@ -75,31 +74,11 @@ impl Turn {
             .ok())
     }
 
-    /// Forces the thunk of an offered command that its caller has planned. Returns the other member that has run it.
-    pub(crate) async fn force(
-        &self,
-        command: &mut RemoteCommand,
-    ) -> Result<Option<String>, OnlyHere> {
-        let elsewhere = self.session.elsewhere.as_ref().expect("only a session with a node offers");
-        Ok(elsewhere.name_of(elsewhere.force((&self.session, self.id), command).await?))
-    }
-
     /// Reports why work needs more than a place on this machine, unless it has come back with a reason.
     pub(crate) fn explain_plain_run(&self, reason: &OnlyHere) {
         if !self.is_explained.load(Ordering::Relaxed) {
             self.session.reporter.returned(None, reason, false);
         }
-    }
-
-    /// Reports the end of work that is no recorded command.
-    pub(crate) fn conclude(&mut self, end: CommandEnd) {
-        let time = self.placed.elapsed().into();
-        (self.ending, self.is_running) = (Ending::Ran(time), false);
-        self.session.reporter.events.emit(&Event::CommandEnded(CommandEnd {
-            id: Some(self.id),
-            time,
-            ..end
-        }));
     }
 
     pub(crate) fn come_back(&self, way: Return, reason: &OnlyHere) {
@@ -123,7 +102,7 @@ impl Turn {
         {
             elsewhere.learn_from(self.session.board(), &self.items, end);
         }
-        self.session.reporter.ended(Some(self.id), command, (end, member), time);
+        self.session.reporter.ended(Some(self.id), command.label(), (end, member), time);
         if !end.is_reused {
             self.ending = Ending::Ran(time.into());
         }

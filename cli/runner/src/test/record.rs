@@ -112,7 +112,7 @@ pub(super) struct LastRun {
     pub(super) date: RunDate,
     /// Inputs with which the verdict holds, or the reason why the test has to run again.
     pub(super) inputs: Result<Inputs, Rerun>,
-    /// That reason [lasts](Rerun::is_lasting). Its stored text does not tell.
+    /// That reason [lasts](Rerun::is_lasting), and no source has changed since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_lasting_reason: bool,
     /// The variables of the session for which it has looked, with the fingerprints of those that were set.

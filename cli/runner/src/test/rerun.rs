@@ -1,49 +1,53 @@
 //! Reasons why a test has to run again, whatever its inputs are.
 
-use std::fmt::{self, Display};
-
+use mesh_recorder::Text;
 use mesh_recorder::{RecordedEnd, Uncacheable};
 use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
-/// Reason why the last verdict of a test cannot be reused. A record stores its text.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// Reason why the last verdict of a test cannot be reused.
+#[derive(Clone, PartialEq, Eq, Debug, Error, Serialize, Deserialize)]
 pub(super) enum Rerun {
     /// Its suite inherits something else than it did.
-    #[serde(rename = "the environment or the limits of the process have changed")]
+    #[error("the environment or the limits of the process have changed")]
     OtherSurroundings,
     /// It has another file, or other files are loaded with it.
-    #[serde(rename = "its definition or the files of its suite have changed")]
+    #[error("its definition or the files of its suite have changed")]
     OtherFiles,
     /// `mesh forget` has named one of its inputs.
-    #[serde(rename = "its verdict was forgotten")]
+    #[error("its verdict was forgotten")]
     Forgotten,
     /// It has both failed and passed.
-    #[serde(rename = "it has also failed with these inputs")]
+    #[error("it has also failed with these inputs")]
     Flaky,
     /// It has run without some of the tests that it is tied to.
-    #[serde(rename = "the last run left out tests of the same file or group")]
+    #[error("the last run left out tests of the same file or group")]
     Partial,
     /// Its date is too long ago.
-    #[serde(rename = "its verdict is a day old")]
+    #[error("its verdict is a day old")]
     Expired,
     /// Its runner has reported no verdict.
-    #[serde(rename = "the last run did not end regularly")]
+    #[error("the last run did not end regularly")]
     Unfinished,
     /// Its suite has reports of its own, and was not traced.
-    #[serde(rename = "the last run was in one piece")]
+    #[error("the last run was in one piece")]
     OnePiece,
     /// It shares its inputs with a test that has failed.
-    #[serde(rename = "a test of the same command failed")]
+    #[error("a test of the same command failed")]
     OtherFailure,
     /// The trace has no section for it.
-    #[serde(rename = "its inputs are not known")]
+    #[error("its inputs are not known")]
     UnknownInputs,
     /// It has run with variables that its suite lacks.
-    #[serde(rename = "it reads a variable that [team] withholds")]
+    #[error("it reads a variable that [team] withholds")]
     Withheld,
     /// The recorder has found this reason.
-    #[serde(untagged)]
+    #[error(transparent)]
     Uncacheable(Uncacheable),
+    /// An old record has only this text.
+    #[error("{0}")]
+    #[serde(untagged)]
+    Reported(Text),
 }
 
 impl Rerun {
@@ -73,27 +77,17 @@ impl Rerun {
     }
 }
 
-impl Display for Rerun {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_record_has_the_released_texts() {
-        for (text, reason) in [
-            ("the environment or the limits of the process have changed", Rerun::OtherSurroundings),
-            ("its verdict was forgotten", Rerun::Forgotten),
-            ("it made a lock on a file", Rerun::Uncacheable(Uncacheable::Lock)),
-            ("the moon", Rerun::Uncacheable(Uncacheable::Reported("the moon".to_owned()))),
-        ] {
-            assert_eq!(serde_json::from_str::<Rerun>(&format!("{text:?}")).unwrap(), reason);
-            assert_eq!(serde_json::to_value(&reason).unwrap(), text);
-            assert_eq!(reason.to_string(), text);
+    fn a_record_keeps_the_variant_of_a_reason_or_else_its_text() {
+        for reason in [Rerun::Forgotten, Rerun::Uncacheable(Uncacheable::HardLink("/a".into()))] {
+            let stored = serde_json::to_string(&reason).unwrap();
+            assert_eq!(serde_json::from_str::<Rerun>(&stored).unwrap(), reason);
         }
+        let old: Rerun = serde_json::from_str("\"its verdict was forgotten\"").unwrap();
+        assert_eq!(old.to_string(), Rerun::Forgotten.to_string());
     }
 }

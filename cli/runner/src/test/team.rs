@@ -1,6 +1,7 @@
 //! Verdicts that outlast a call: those in the memo, and those from and for other members of the project's team.
 
 use mesh_events::Event;
+use mesh_recorder::Unshareable;
 use mesh_recorder::team::{OwnVerdict, Team};
 use mesh_recorder::{InputChecker, Outlines, RecordedCommand};
 use mesh_store::{BuildError, Store, Withdrawals};
@@ -56,7 +57,7 @@ impl Run<'_> {
             }
             run.record.close(self.store, key.as_ref().is_some_and(Result::is_ok))?;
             match key.filter(|_| !run.record.ran.is_empty()) {
-                Some(Ok(_)) => new.push(run.shared()),
+                Some(Ok(_)) => new.push((run.suite.name.clone(), run.shared())),
                 Some(Err(reason)) => drop(self.events.emit(Event::SuiteUnshared {
                     suite: run.suite.name.clone(),
                     text: reason.to_string(),
@@ -65,7 +66,13 @@ impl Run<'_> {
             }
         }
         let Some(team) = team else { return Ok(()) };
-        for_each(&mut new, |suite| suite.publish(team)).into_iter().collect()
+        let ends = for_each(&mut new, |(_, suite)| suite.publish(team));
+        for ((suite, _), end) in new.into_iter().zip(ends) {
+            if let Err(reason) = end {
+                drop(self.events.emit(Event::SuiteUnshared { suite, text: reason.to_string() }));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -121,10 +128,11 @@ impl SharedSuite<'_> {
         };
         let open = Vec::from_iter(positions.iter().filter(is_open));
         let is_wanted = !open.is_empty() && record.one_piece.is_none();
-        let Some(verdicts) = is_wanted.then(|| team.verdicts(self.listing)).flatten() else {
+        let Some(mut verdicts) =
+            is_wanted.then(|| team.verdicts(self.listing, outlines.clone())).flatten()
+        else {
             return;
         };
-        let mut verdicts = verdicts.with_outlines(outlines.clone());
         for test in open.into_iter().map(|at| &record.tests[*at]) {
             match verdicts.find(&test.name, source_of(test)) {
                 Some(Ok(found)) if record.is_withdrawn(withdrawals, &test.name, found.date) => {}
@@ -151,7 +159,7 @@ impl SharedSuite<'_> {
     }
 
     /// Publishes the verdicts that may be shared.
-    fn publish(&self, team: &Team) -> Result<(), BuildError> {
+    fn publish(&self, team: &Team) -> Result<(), Unshareable> {
         let tests = self.record.tests.iter().filter(|test| self.record.shared.contains(&test.name));
         let runs = Vec::from_iter(tests.filter_map(|test| {
             let run = self.record.runs.get(&test.name)?;
@@ -159,8 +167,8 @@ impl SharedSuite<'_> {
             // A shared verdict has no room for these.
             let inputs = match run.remarks {
                 _ if has_failed => Ok(self.record.last_failure(test)?),
-                Some(_) => Err("it has warnings or output to show".to_owned()),
-                None => run.inputs.as_ref().copied().map_err(Rerun::to_string),
+                Some(_) => Err("it has warnings or output to show".into()),
+                None => run.inputs.as_ref().copied().map_err(|it| it.to_string().into()),
             };
             Some((test, run, has_failed, inputs))
         }));

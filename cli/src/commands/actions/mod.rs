@@ -17,7 +17,7 @@ use super::{image, pool, runtime};
 use crate::args::{ActionArgs, PoolArgs, VariableArgs};
 use crate::config::BuildSettings;
 use crate::error::CliError;
-use crate::record::summary::Unit;
+use crate::journal::summary::Unit;
 use crate::text::escaped;
 use crate::views::{Account, summary_text};
 

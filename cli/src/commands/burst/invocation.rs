@@ -1,6 +1,6 @@
 //! Workers as the invocations of a function: the request that curl sends, and the meaning of the response.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -95,8 +95,8 @@ fn delay(value: &str) -> Option<Duration> {
     let delay = match value.parse() {
         Ok(seconds) => Duration::from_secs(seconds),
         Err(_) => {
-            let date = httpdate::parse_http_date(value).ok()?;
-            date.duration_since(SystemTime::now()).unwrap_or_default()
+            let date = jiff::fmt::rfc2822::parse(value).ok()?;
+            date.timestamp().duration_since(jiff::Timestamp::now()).try_into().unwrap_or_default()
         }
     };
     Some(delay.min(RETRY_AFTER_MAX))

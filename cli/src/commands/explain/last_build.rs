@@ -7,8 +7,8 @@ use mesh_protocol::time::Span;
 
 use super::causes;
 use crate::error::CliError;
+use crate::journal::elapsed::Parts;
 use crate::output::print_line;
-use crate::record::elapsed::Parts;
 use crate::text::{counted, duration, with_file_names};
 use crate::views::timeline::{self, Build, Timeline};
 use crate::{environment, exit, home};

@@ -29,8 +29,8 @@ use crate::args::ExplainArgs;
 use crate::config::{BuildFlags, BuildSettings};
 use crate::error::CliError;
 use crate::history::{self, History, Origin};
+use crate::journal::summary::{LocalCall, WatchedCall};
 use crate::output::{directory_of, print_line};
-use crate::record::summary::{LocalCall, WatchedCall};
 use crate::text::{escaped, is_source};
 use crate::{environment, exit, home, programs};
 
@@ -66,7 +66,7 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
     let repeatable = super::pool::repeatable_tools()?;
     let made = recorder
         .maker_of(file)
-        .map(|maker| (recorder.assessment_with(&maker, file, &repeatable), maker));
+        .map(|maker| (recorder.assessment(&maker, file, &repeatable), maker));
     // Builds do not know that `mesh run` has replaced one of their files since.
     let is_replaced = |origin: &Origin| {
         made.as_ref().is_some_and(|(assessment, _)| assessment.has_made_content)
@@ -230,12 +230,17 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
         false => nearest(store, &history, &made, (step.name, &step.planned.thunk)),
     };
     settings.send.obey();
-    let may_leave = !settings.local.value
-        && store.steps().check_step(step.name, Some(&step.planned.thunk)).is_ok();
+    let cleared = store
+        .steps()
+        .check_step(step.name, Some(&step.planned.thunk))
+        .ok()
+        .filter(|_| !settings.local.value);
+    let may_leave = cleared.is_some();
     let asks = !step.is_known && may_leave && !store.is_forgotten(step.name)?;
     let colleague = asks.then(|| team::compare(store, &root, &step.planned.thunk)).flatten();
     let may_count = asks && !colleague.as_ref().is_some_and(Colleague::is_unlisted);
-    let holder = may_count.then(|| team::holder_of(step.shared_name)).flatten();
+    let holder =
+        cleared.filter(|_| may_count).and_then(|it| team::holder_of(it.with(step.shared_name)));
     let colleague = colleague.filter(|_| holder.is_none());
     if json {
         return print_line(serde_json::json!({

@@ -13,12 +13,13 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk, Usage};
 use mesh_store::Store;
+use mesh_store::privacy::{Cleared, Privacy};
 use mesh_supervisor::FinishedStep;
 
 use super::fingerprints::{Difference, Fingerprints, Project, Step};
 use super::packages;
+use crate::journal::Summary;
 use crate::node::members;
-use crate::record::Summary;
 use crate::views::statistics;
 use crate::{config, home};
 
@@ -75,7 +76,14 @@ fn project(root: &Path) -> Option<Project> {
     Project::of(root, root).or_else(|| Project::of(root, &sources))
 }
 
-fn look_up(home: &Path, name: ThunkName, audience: &Audience) -> Published {
+/// Returns the name of the fingerprints of the project with this root, if other members may learn of that.
+fn name_of(privacy: &Privacy, project: &Project, root: &Path) -> Option<Cleared<ThunkName>> {
+    let mut inquiry = privacy.inquiry();
+    let owners = inquiry.of_path(root).projects();
+    Some(inquiry.check(&owners, false).ok()?.with(project.name()))
+}
+
+fn look_up(home: &Path, name: Cleared<ThunkName>, audience: &Audience) -> Published {
     let Ok(Some(Reply::Results(all))) = ask(home, &Request::FindResults(name, audience.readers()))
     else {
         return Vec::new();
@@ -110,12 +118,16 @@ fn nearest(others: &[(Builder, Fingerprints)], step: &Step) -> Option<Colleague>
 /// Compares a step of the project with this root with those of other members.
 pub(super) fn compare(store: &Store, root: &Path, thunk: &Thunk) -> Option<Colleague> {
     let project = project(root)?;
-    let published = look_up(&home::directory().ok()?, project.name(), config::audience());
+    let published = look_up(
+        &home::directory().ok()?,
+        name_of(store.privacy(), &project, root)?,
+        config::audience(),
+    );
     nearest(&read_all(store, published), &project.step(store, thunk))
 }
 
 /// Returns the name of a member that has the result of a thunk.
-pub(super) fn holder_of(thunk: ThunkName) -> Option<String> {
+pub(super) fn holder_of(thunk: Cleared<ThunkName>) -> Option<String> {
     let request = Request::FindStep(thunk, Box::new(config::audience().clone()));
     let Reply::Whereabouts(found) = ask(&home::directory().ok()?, &request).ok()?? else {
         return None;
@@ -131,6 +143,7 @@ pub(crate) struct Misses {
     home: PathBuf,
     root: PathBuf,
     project: Project,
+    name: Cleared<ThunkName>,
     audience: Audience,
     is_first: bool,
     published: mpsc::Receiver<Published>,
@@ -142,7 +155,8 @@ impl Misses {
         let (home, project) = (home::directory().ok()?, project(root)?);
         let is_first = !crate::history::exists(root);
         let (sender, published) = mpsc::sync_channel(1);
-        let (place, name, choice) = (home.clone(), project.name(), audience.clone());
+        let name = name_of(&Privacy::of_store(&home.join("store")), &project, root)?;
+        let (place, choice) = (home.clone(), audience.clone());
         let look = move || {
             std::thread::sleep(if is_first { Duration::ZERO } else { LATER_BUILD });
             // The build may have ended.
@@ -153,6 +167,7 @@ impl Misses {
             home,
             root: root.to_owned(),
             project,
+            name,
             audience: audience.clone(),
             is_first,
             published,
@@ -229,8 +244,6 @@ impl Misses {
         };
         store.steps().own_results_of(reduction.thunk, &self.root);
         store.record(&reduction).ok()?;
-        ask(&self.home, &Request::ShareResults(reduction.thunk, self.audience.readers()))
-            .ok()
-            .map(drop)
+        ask(&self.home, &Request::ShareResults(self.name, self.audience.readers())).ok().map(drop)
     }
 }

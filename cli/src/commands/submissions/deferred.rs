@@ -214,7 +214,7 @@ fn check_unchanged(store: &Store, all: &[Deferred], since: SystemTime) -> Result
                 store.name_file(&path).is_ok_and(|it| Some(it.name.digest()) == content)
                     || recorder
                         .maker_of(&path)
-                        .is_some_and(|it| recorder.assessment(&it, &path).has_made_content)
+                        .is_some_and(|it| recorder.assessment(&it, &path, &[]).has_made_content)
             };
             if has_changed(&path, since) && !is_of_mesh() {
                 return Err(changed_meanwhile(&path).hint(OVERWRITE_HINT));

@@ -9,6 +9,7 @@ use mesh_protocol::name::OutputRef;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::submission::{Destination, Submission};
 use mesh_store::Store;
+use mesh_store::privacy::Owners;
 use mesh_supervisor::placeholder;
 
 use super::{JobList, deferred, upload};
@@ -35,7 +36,7 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
         );
     }
     settings.send.obey();
-    let mut variables = None;
+    let (mut variables, mut owners) = (None, None);
     let now: Span = environment::now().into();
     let (targets, continuation) = if deferred::is_own_command(&args.command) {
         if args.declared != SandboxArgs::default() {
@@ -52,19 +53,23 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
             ControlFlow::Break(code) => return Ok(code),
         };
         // The job has the output of the first command.
-        store.privacy().inquiry().check(&store.privacy().used(), false).map_err(refused)?;
+        owners = Some(store.privacy().used());
         variables = Some(saved);
         (outputs.into_iter().map(|output| (output, Destination::Nowhere)).collect(), continuation)
     } else if args.command.is_empty() {
-        let targets = named_targets(store, &args.names)?;
-        targets
-            .iter()
-            .try_for_each(|(it, _)| store.steps().check_step(it.thunk, None))
-            .map_err(refused)?;
-        (targets, Vec::new())
+        (named_targets(store, &args.names)?, Vec::new())
     } else {
         (command_targets(store, args, &settings.send)?, Vec::new())
     };
+    // The recorder has checked the files of its commands, and noted their owners.
+    let owners = owners.unwrap_or_else(|| {
+        let mut all = Owners::default();
+        targets
+            .iter()
+            .for_each(|(it, _)| _ = all.add(&store.steps().owners_of_step(it.thunk, None)));
+        all
+    });
+    let cleared = store.privacy().inquiry().check(&owners, false).map_err(refused)?;
     let words = || args.names.join(" ") + &args.command.join(" ".as_ref()).to_string_lossy();
     let title = args.title.clone().unwrap_or_else(words);
     let title = one_line(&title).chars().take(limits::SUBMISSION_TITLE_CHARS).collect();
@@ -76,7 +81,7 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
     if let Some(variables) = variables {
         variables.write(&home::jobs_directory()?, id)?;
     }
-    let refusals = upload::run(store, id)?;
+    let refusals = upload::run(store, cleared.with(id))?;
     print_line(id)?;
     let list = JobList::of_node()?;
     let job = list.find(&id.to_string())?;

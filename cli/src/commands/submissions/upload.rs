@@ -7,6 +7,7 @@ use mesh_node::control::Request;
 use mesh_node::submissions::UploadInfo;
 use mesh_protocol::wire::submission::SubmissionId;
 use mesh_store::Store;
+use mesh_store::privacy::Cleared;
 
 use crate::error::CliError;
 use crate::node::{no_node_error, query};
@@ -21,7 +22,8 @@ const POLL: Duration = Duration::from_millis(500);
 const LOG_EVERY: Duration = Duration::from_secs(15);
 
 /// Submits a job that is in the store, and returns the refusals of members.
-pub(super) fn run(store: &Store, id: SubmissionId) -> Result<Vec<String>, CliError> {
+pub(super) fn run(store: &Store, job: Cleared<SubmissionId>) -> Result<Vec<String>, CliError> {
+    let id = *job;
     let mut line = JobLine::new(Verbosity::Normal);
     line.draw(describe(None, &[]));
     let (is_running, ended) = mpsc::channel::<()>();
@@ -44,7 +46,7 @@ pub(super) fn run(store: &Store, id: SubmissionId) -> Result<Vec<String>, CliErr
             line.close();
         });
         let _is_running = is_running;
-        query!(Request::Submit(id) => Submitted)?.ok_or_else(no_node_error)
+        query!(Request::Submit(job) => Submitted)?.ok_or_else(no_node_error)
     })
 }
 

@@ -16,7 +16,7 @@ use self::report::Report;
 use super::runtime;
 use crate::args::TestArgs;
 use crate::error::CliError;
-use crate::record::Unit;
+use crate::journal::Unit;
 use crate::views::Ending;
 use crate::{exit, stderr};
 

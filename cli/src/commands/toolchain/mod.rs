@@ -231,7 +231,7 @@ pub(crate) fn import(store: &Store, args: &ToolchainImportArgs) -> Result<(), Cl
     digests.iter().try_for_each(|digest| store.pin(*digest, PIN_NOTE))?;
     store.note_puts(&digests)?;
     store.flush()?;
-    put::notify_node(&digests);
+    put::notify_node(store, &digests);
     names.iter().try_for_each(print_line)
 }
 

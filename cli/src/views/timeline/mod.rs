@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::reader::{Build, Timeline, recent};
 pub(crate) use self::redaction::Redaction;
 pub(super) use self::writer::TimelineWriter;
-use crate::record::elapsed::Parts;
-use crate::record::summary::{Counts, Summary};
+use crate::journal::elapsed::Parts;
+use crate::journal::summary::{Counts, Summary};
 
 const DIRECTORY: &str = "timelines";
 

@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::record::Entry;
-use crate::record::saving::Speeds;
-use crate::record::script::{BUILD, Script};
+use crate::journal::Entry;
+use crate::journal::saving::Speeds;
+use crate::journal::script::{BUILD, Script};
 use crate::text::command_line;
 
 fn log(home: &Path) -> TimelineWriter {

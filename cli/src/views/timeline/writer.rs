@@ -15,7 +15,7 @@ use super::{
     Totals, files,
 };
 use crate::environment;
-use crate::record::runs::{Run, RunEnd, Subject};
+use crate::journal::runs::{Run, RunEnd, Subject};
 use crate::text::command_line;
 
 /// Maximum number of running steps that are named. They have to fit into the end of a log.

@@ -9,6 +9,7 @@ use mesh_frontend::{Call, FileSource, Files, ReadError};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::Thunk;
+use mesh_store::privacy::Cleared;
 use mesh_watch::Pid;
 
 use super::Pass;
@@ -28,15 +29,15 @@ pub(super) struct TeamFiles<'a> {
 pub(super) struct LateNotes(AtomicU32);
 
 impl TeamFiles<'_> {
-    fn may_ask(&self) -> bool {
+    /// Returns the key of a note if the team may be asked for it.
+    fn for_look_up(&self, key: ThunkName) -> Option<Cleared<ThunkName>> {
         let Self { pass, call, pid } = *self;
+        (pass.session.driver().has_leasing()
+            && pass.late_notes.0.load(Ordering::Relaxed) < LATE_MAX)
+            .then_some(())?;
         let mut inquiry = pass.context.store.privacy().inquiry();
-        pass.session.driver().has_leasing()
-            && pass.late_notes.0.load(Ordering::Relaxed) < LATE_MAX
-            && {
-                let owners = pass.owners_of_call(&mut inquiry, call, pid);
-                inquiry.check(&owners, false).is_ok()
-            }
+        let owners = pass.owners_of_call(&mut inquiry, call, pid);
+        Some(inquiry.check(&owners, false).ok()?.with(key))
     }
 }
 
@@ -65,7 +66,7 @@ impl Files for TeamFiles<'_> {
         let (pass, known) = (self.pass, || self.pass.files.stored.note(key));
         (!pass.context.reruns()).then_some(())?;
         known().or_else(|| {
-            self.may_ask().then_some(())?;
+            let key = self.for_look_up(key)?;
             let ask = async {
                 tokio::time::timeout(
                     limits::RECALL_WAIT.into(),

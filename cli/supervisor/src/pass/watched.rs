@@ -254,6 +254,7 @@ impl Answerer<'_> {
             self.pass.context.rule.prepare(&mut environment);
         }
         RecordedCommand {
+            action: None,
             words,
             directory: call.working_directory.clone(),
             environment,

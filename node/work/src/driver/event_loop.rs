@@ -15,6 +15,7 @@ use mesh_protocol::sched::force::{DemandId, Effect, Failure, Force, Input, RunId
 use mesh_protocol::sched::kept_outputs::{AbsentOutputs, OutputPolicy};
 use mesh_protocol::sched::offload::WorkId;
 use mesh_protocol::thunk::{Reduction, Thunk};
+use mesh_store::privacy::Cleared;
 use mesh_store::{Store, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -46,7 +47,7 @@ pub(super) struct DriverLoop {
     /// Thunks that are not in the store, and may have to run again.
     pub(super) retained: BTreeMap<ThunkName, Arc<Thunk>>,
     /// Offered commands by their thunks, until the force machine answers.
-    pub(super) commands: BTreeMap<ThunkName, WorkId>,
+    pub(super) commands: BTreeMap<ThunkName, Cleared<WorkId>>,
     next_demand: u64,
     pub(super) executors: Executors,
     events: Events,
@@ -143,7 +144,9 @@ impl DriverLoop {
                 let Some(name) = self.second_keys.step_of(key) else { return };
                 let Some(outputs) = self.second_keys.find(name) else {
                     // The node holds the run until a look-up has failed.
-                    return self.executors.send(LeasingRequest::LookUp(name, None));
+                    let again =
+                        self.gate.for_look_up(name).map(|it| LeasingRequest::LookUp(it, None));
+                    return again.into_iter().for_each(|it| self.executors.send(it));
                 };
                 self.gate.on_result(name, &outputs);
                 self.events.emit(&Event::Learned(name, by));
@@ -173,7 +176,9 @@ impl DriverLoop {
         {
             self.gate.on_result(name, outputs);
             let is_confirmed = self.second_keys.on_result(name);
-            if !self.executors.has_node() {
+            if !self.executors.has_node()
+                && let Some(name) = self.gate.for_look_up(name)
+            {
                 self.share_result(name);
             }
             if is_confirmed {
@@ -192,14 +197,14 @@ impl DriverLoop {
 
     /// Lets the node attest and copy the result of a thunk, and its second key. With a node, call it before the run: a
     /// build may end before the node has read its last messages.
-    fn share_result(&mut self, name: ThunkName) {
-        for entry in [name].into_iter().chain(self.second_keys.key_of(name)) {
-            self.share(name, entry);
+    fn share_result(&mut self, name: Cleared<ThunkName>) {
+        for entry in [*name].into_iter().chain(self.second_keys.key_of(*name)) {
+            self.share(*name, name.with(entry));
         }
     }
 
     /// Lets the node attest and copy an entry of the memo that the run of a thunk makes.
-    fn share(&mut self, thunk: ThunkName, entry: ThunkName) {
+    fn share(&mut self, thunk: ThunkName, entry: Cleared<ThunkName>) {
         if self.gate.executor(thunk) == Reduction::PRIVATE {
             return;
         }
@@ -207,8 +212,8 @@ impl DriverLoop {
             return self.executors.send(LeasingRequest::Share(entry));
         }
         let readers = self.gate.audience.readers();
-        if let Err(error) = in_place(|| self.store.copies().note_unattested(entry, &readers)) {
-            tracing::warn!(%entry, %error, "cannot note a result for other members");
+        if let Err(error) = in_place(|| self.store.copies().note_unattested(*entry, &readers)) {
+            tracing::warn!(entry = %*entry, %error, "cannot note a result for other members");
         }
     }
 
@@ -238,18 +243,20 @@ impl DriverLoop {
             DriverRequest::Relocate(name, it) => self.apply(Input::Relocatable(name, it)),
             DriverRequest::SecondKey(name, key) => self.second_keys.add(name, *key),
             DriverRequest::FetchNote(key, caller) => {
-                if self.executors.knows_second_keys() && !self.is_forgotten(key) {
-                    self.notes.add(key, caller);
+                if self.executors.knows_second_keys() && !self.is_forgotten(*key) {
+                    self.notes.add(*key, caller);
                     self.executors.send(LeasingRequest::LookUp(key, None));
                 }
             }
             DriverRequest::FileNote(step, note) => {
-                let may_leave =
-                    self.gate.may_look_up(step) && self.gate.executor(step) != Reduction::PRIVATE;
-                if in_place(|| notes::file(&self.store, step, note, may_leave)).is_some()
-                    && may_leave
+                let cleared = self
+                    .gate
+                    .for_look_up(step)
+                    .filter(|_| self.gate.executor(step) != Reduction::PRIVATE);
+                if in_place(|| notes::file(&self.store, step, note, cleared.is_some())).is_some()
+                    && let Some(cleared) = cleared
                 {
-                    self.share(step, note.0);
+                    self.share(step, cleared.with(note.0));
                 }
             }
             DriverRequest::Reopen(name) => self.apply(Input::Reopen(name)),
@@ -265,7 +272,7 @@ impl DriverLoop {
             DriverRequest::Demand(output, sender) => self.demand(output, sender),
             DriverRequest::Offer(command, thunk, output, sender) => {
                 self.commands.entry(output.thunk).or_insert(command);
-                self.events.emit(&Event::CommandOffered(command, output.thunk));
+                self.events.emit(&Event::CommandOffered(*command, output.thunk));
                 self.apply(Input::Standalone(output.thunk));
                 self.apply(Input::Thunk(output.thunk, thunk));
                 self.demand(output, sender);
@@ -330,12 +337,15 @@ impl DriverLoop {
             }
             Effect::Start { run, name, thunk, level, .. } => {
                 let command = self.commands.get(&name).copied();
-                // The recorder checks each file of a command.
-                let is_withheld = command.is_none() && !self.gate.admit(name, &thunk);
-                if command.is_none() && self.executors.has_node() {
+                // The recorder has checked each file of a command.
+                let cleared =
+                    command.map(|it| it.with(name)).or_else(|| self.gate.admit(name, &thunk));
+                if let Some(name) =
+                    cleared.filter(|_| command.is_none() && self.executors.has_node())
+                {
                     self.share_result(name);
                 }
-                self.executors.start(run, (name, thunk), level, command, is_withheld);
+                self.executors.start(run, (name, thunk), level, command.map(|it| *it), cleared);
             }
             Effect::Levels(levels) => self.executors.send(LeasingRequest::Levels(levels)),
             Effect::Stop(run) => self.executors.settle(run),
@@ -397,12 +407,19 @@ impl DriverLoop {
     fn query_memo(&mut self, name: ThunkName) -> Option<Outputs> {
         let known = self.find_outputs(name).or_else(|| self.find_by_second_key(name));
         known.iter().for_each(|outputs| self.gate.on_outputs(name, outputs));
-        let may_ask = || self.commands.contains_key(&name) || self.gate.may_look_up(name);
-        if known.is_none() && self.executors.has_node() && !self.is_forgotten(name) && may_ask() {
+        if known.is_none()
+            && self.executors.has_node()
+            && !self.is_forgotten(name)
+            && let Some(cleared) = self
+                .commands
+                .get(&name)
+                .map(|it| it.with(name))
+                .or_else(|| self.gate.for_look_up(name))
+        {
             // The answer may arrive at any time. The node waits for it only briefly.
             self.executors.send(match self.second_keys.wanted(name) {
-                Some(key) => LeasingRequest::LookUpEither(name, key),
-                None => LeasingRequest::LookUp(name, self.first),
+                Some(key) => LeasingRequest::LookUpEither(cleared, key),
+                None => LeasingRequest::LookUp(cleared, self.first),
             });
         }
         known

@@ -11,6 +11,7 @@ use mesh_protocol::sched::force::{Failure, RunId};
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::sched::offload::{Effect, Input, Need, Offloader, Recall, WorkId};
 use mesh_protocol::thunk::{Isolation, Thunk};
+use mesh_store::privacy::Cleared;
 
 use super::Load;
 use super::board::Board;
@@ -47,6 +48,8 @@ pub(super) struct Executors {
 struct Run {
     run: RunId,
     name: ThunkName,
+    /// Set if it may go to the node.
+    cleared: Option<Cleared<ThunkName>>,
     thunk: Arc<Thunk>,
     level: Level,
     is_at_node: bool,
@@ -92,7 +95,7 @@ impl Executors {
         (name, thunk): (ThunkName, Arc<Thunk>),
         level: Level,
         command: Option<WorkId>,
-        is_withheld: bool,
+        cleared: Option<Cleared<ThunkName>>,
     ) {
         let id = command.unwrap_or_else(|| self.board.new_id());
         // The caller of a command may have given up an earlier offer.
@@ -100,9 +103,17 @@ impl Executors {
             self.fail(earlier.run, Failure::of_machine("it was offered again"));
         }
         let has_devices = !thunk.spec().limits.devices.is_empty();
-        let withheld = (is_withheld && self.has_node()).then(|| Arc::clone(&thunk));
-        let new =
-            Run { run, name, thunk, level, is_at_node: false, has_started: false, failure: None };
+        let withheld = (cleared.is_none() && self.has_node()).then(|| Arc::clone(&thunk));
+        let new = Run {
+            run,
+            name,
+            cleared,
+            thunk,
+            level,
+            is_at_node: false,
+            has_started: false,
+            failure: None,
+        };
         self.runs.insert(id, new);
         self.by_run.insert(run, id);
         self.by_name.insert(name, id);
@@ -220,9 +231,12 @@ impl Executors {
                 Some(engine) => engine.add(run, name, thunk),
                 None => self.fail(run, Failure::of_machine("no node runs")),
             },
-            Effect::Offer(_) => {
+            Effect::Offer(_) if let Some(name) = entry.cleared => {
                 entry.is_at_node = true;
                 self.send(LeasingRequest::Ready { run, name, thunk, level });
+            }
+            Effect::Offer(_) => {
+                self.fail(run, Failure::of_machine("it may not leave this machine"))
             }
             Effect::Withdraw(_) | Effect::Drop(_) if entry.has_started => {}
             Effect::Withdraw(_) | Effect::Drop(_) => {

@@ -8,7 +8,7 @@ use mesh_protocol::graph::Outputs;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk};
 use mesh_store::Store;
-use mesh_store::privacy::Refusal;
+use mesh_store::privacy::{Cleared, Refusal};
 
 pub(super) struct Gate {
     /// `None` in the driver of a job, which was checked when it was submitted, and has the paths of another machine.
@@ -43,28 +43,31 @@ impl Gate {
         self.originals.get(&name).copied().unwrap_or(name)
     }
 
-    fn check(&self, name: ThunkName, is_public: bool) -> Result<(), Refusal> {
-        let Some(store) = &self.store else { return Ok(()) };
+    fn check(&self, name: ThunkName, is_public: bool) -> Result<Cleared<ThunkName>, Refusal> {
+        let Some(store) = &self.store else { return Ok(Cleared::received(name)) };
         in_place(|| {
             let owners = store.steps().owners_of_step(self.original(name), None);
-            store.privacy().inquiry().check(&owners, is_public)
+            Ok(store.privacy().inquiry().check(&owners, is_public)?.with(name))
         })
     }
 
-    /// Returns true if other members may be asked for a result. With the name of a thunk, they could fetch its inputs.
-    pub(super) fn may_look_up(&self, name: ThunkName) -> bool {
-        self.check(name, false).is_ok()
+    /// Returns the name of a thunk if other members may be asked for its result. With it, they could fetch its inputs.
+    pub(super) fn for_look_up(&self, name: ThunkName) -> Option<Cleared<ThunkName>> {
+        self.check(name, false).ok()
     }
 
-    /// Returns true if a thunk that starts may go to the node.
-    pub(super) fn admit(&mut self, name: ThunkName, thunk: &Thunk) -> bool {
+    /// Returns the name of a thunk that starts, if it may go to the node.
+    pub(super) fn admit(&mut self, name: ThunkName, thunk: &Thunk) -> Option<Cleared<ThunkName>> {
         self.refused.remove(&name);
-        let Err(refusal) = self.check(name, self.audience.is_public(thunk)) else { return true };
+        let refusal = match self.check(name, self.audience.is_public(thunk)) {
+            Ok(name) => return Some(name),
+            Err(refusal) => refusal,
+        };
         self.refused.insert(name);
         if let Some(store) = self.store.as_ref().filter(|_| !self.is_closed) {
             store.privacy().note_refusal(refusal);
         }
-        false
+        None
     }
 
     /// Returns the executor for the result of a run in this process.

@@ -32,6 +32,7 @@ use mesh_protocol::sched::offload::{OffloadPolicy, Offloader, OwnPart, Reach, Wo
 use mesh_protocol::thunk::{OutputObject, Thunk};
 use mesh_sandbox::Engine;
 use mesh_store::Store;
+use mesh_store::privacy::Cleared;
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use self::board::{Board, Place};
@@ -115,11 +116,11 @@ impl DriverParts {
 }
 
 enum DriverRequest {
-    Offer(WorkId, Arc<Thunk>, OutputRef, oneshot::Sender<Answer>),
+    Offer(Cleared<WorkId>, Arc<Thunk>, OutputRef, oneshot::Sender<Answer>),
     Add(ThunkName, Arc<Thunk>),
     Relocate(ThunkName, Arc<Relocation>),
     SecondKey(ThunkName, Box<SecondKey>),
-    FetchNote(ThunkName, oneshot::Sender<()>),
+    FetchNote(Cleared<ThunkName>, oneshot::Sender<()>),
     FileNote(ThunkName, (ThunkName, ValueName)),
     Reopen(ThunkName),
     Demand(OutputRef, oneshot::Sender<Answer>),
@@ -185,7 +186,7 @@ impl Driver {
     }
 
     /// Copies the note with this key into the memo, if another member has it.
-    pub async fn fetch_note(&self, key: ThunkName) {
+    pub async fn fetch_note(&self, key: Cleared<ThunkName>) {
         let (sender, ended) = oneshot::channel();
         self.send(DriverRequest::FetchNote(key, sender)).await;
         let _ = ended.await;
@@ -207,7 +208,12 @@ impl Driver {
     }
 
     /// Reduces the thunk of a command whose place is [elsewhere](Place::Elsewhere), and forgets it afterwards.
-    pub async fn offer(&self, command: WorkId, thunk: Arc<Thunk>, output: OutputRef) -> Answer {
+    pub async fn offer(
+        &self,
+        command: Cleared<WorkId>,
+        thunk: Arc<Thunk>,
+        output: OutputRef,
+    ) -> Answer {
         self.ask(output.thunk, |sender| DriverRequest::Offer(command, thunk, output, sender)).await
     }
 

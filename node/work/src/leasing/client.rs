@@ -13,6 +13,7 @@ use mesh_protocol::sched::level::Level;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::wire::claim::KeptOutputs;
 use mesh_sandbox::Outcome;
+use mesh_store::privacy::Cleared;
 use tokio::sync::{mpsc, watch};
 
 use super::LeasingMessage;
@@ -41,7 +42,7 @@ pub enum LeasingRequest {
         /// Number of the run.
         run: RunId,
         /// Name of the thunk.
-        name: ThunkName,
+        name: Cleared<ThunkName>,
         /// The thunk.
         thunk: Arc<Thunk>,
         /// Its place in the graph.
@@ -57,10 +58,10 @@ pub enum LeasingRequest {
     Prefer(PeerId),
     /// Asks other members for the result of a thunk, beginning with this one. There is a reply only if one knows it, or
     /// for the key of a note.
-    LookUp(ThunkName, Option<PeerId>),
+    LookUp(Cleared<ThunkName>, Option<PeerId>),
     /// The same, and then for the result that a second key stands for. A reply for that has the name of the key; the thunk
     /// then waits until the driver stops it, or looks it up again.
-    LookUpEither(ThunkName, ThunkName),
+    LookUpEither(Cleared<ThunkName>, ThunkName),
     /// Sets the work that will become thunks when there are workers, and the slots that run it meanwhile.
     Backlog(Backlog),
     /// Sets the way in which outputs reach this machine. From now on, the driver receives events about kept ones.
@@ -68,7 +69,7 @@ pub enum LeasingRequest {
     /// Fetches kept outputs.
     Bring(Vec<ValueName>),
     /// Says that a thunk starts whose result other members may keep.
-    Share(ThunkName),
+    Share(Cleared<ThunkName>),
     /// The driver ended.
     Leave,
 }

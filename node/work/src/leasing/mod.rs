@@ -167,7 +167,7 @@ impl LeasingStatus {
 }
 
 /// Number of others' thunks that ended here since the node started, by result.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct JobCounts {
     /// Thunks that succeeded.
     pub succeeded: u64,

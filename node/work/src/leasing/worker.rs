@@ -234,7 +234,7 @@ impl Worker {
         &mut self,
         job: JobKey,
         result: JobResult,
-        durations: &mut Durations,
+        durations: &Durations,
     ) -> Option<Input> {
         if self.start_signals.contains_key(&job) {
             // The preparation failed before the job could start: `Effect::Run` starts it again.
@@ -289,7 +289,7 @@ impl Worker {
     }
 
     /// Counts a receipt towards the credit, unless its result is from an earlier run.
-    fn record_given(&self, job: JobKey, signed: &SignedReduction, durations: &mut Durations) {
+    fn record_given(&self, job: JobKey, signed: &SignedReduction, durations: &Durations) {
         if let Some(RunningJob { peer, thunk, .. }) =
             self.running.get(&job).filter(|_| !signed.remembered)
         {

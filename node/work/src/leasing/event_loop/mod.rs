@@ -299,7 +299,7 @@ impl LeasingLoop {
                 }
             }
             TaskResult::Ran(job, end) => {
-                if let Some(input) = self.worker.on_ran(job, *end, &mut self.durations) {
+                if let Some(input) = self.worker.on_ran(job, *end, &self.durations) {
                     self.claim(input);
                 }
             }
@@ -382,8 +382,8 @@ impl LeasingLoop {
     fn on_client(&mut self, client: ClientId, message: LeasingRequest) {
         match message {
             LeasingRequest::Ready { run, name, thunk, level } => {
-                let run = self.requester.runs.add(client, run, name);
-                self.on_ready(client, lease::Ready::new(run, name, thunk, level));
+                let run = self.requester.runs.add(client, run, *name);
+                self.on_ready(client, lease::Ready::new(run, *name, thunk, level));
             }
             LeasingRequest::Levels(levels) => {
                 let runs = &self.requester.runs;
@@ -411,9 +411,9 @@ impl LeasingLoop {
                 self.update_preferred();
             }
             LeasingRequest::Backlog(backlog) => drop(self.backlogs.insert(client, backlog)),
-            LeasingRequest::LookUp(name, first) => self.look_up(client, name, first, None),
-            LeasingRequest::LookUpEither(name, key) => self.look_up(client, name, None, Some(key)),
-            LeasingRequest::Share(name) => self.share(client, name),
+            LeasingRequest::LookUp(name, first) => self.look_up(client, *name, first, None),
+            LeasingRequest::LookUpEither(name, key) => self.look_up(client, *name, None, Some(key)),
+            LeasingRequest::Share(name) => self.share(client, *name),
             LeasingRequest::Outputs(it) => self.requester.runs.set_output_policy(client, it),
             LeasingRequest::Bring(names) => self.lease(lease::Input::Bring(names)),
             LeasingRequest::Leave => self.on_leave(client),
@@ -536,7 +536,7 @@ impl LeasingLoop {
             backlog: self.backlogs.values().copied().fold(backlog, Backlog::and),
             waiting: (self.backlogs.values().map(|it| it.thunks))
                 .fold(leases.map_or(0, Leases::queued) as u64, u64::saturating_add),
-            durations: self.durations,
+            durations: self.durations.clone(),
             recalls: self.lookups.counts(),
             counts: leases.map_or_default(Leases::counts),
             leases: leases.map_or_default(Leases::load),

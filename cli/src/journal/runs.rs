@@ -3,7 +3,6 @@
 //! A node reports only the start of the first copy, and the end of the one that counts. The other copy follows from
 //! these, and from the time that it has wasted.
 
-use mesh_sandbox::{Exit, Outcome};
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,6 +14,7 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::offload::WorkId;
 use mesh_protocol::thunk::{OutputObject, Thunk, Usage};
 use mesh_protocol::time::Span;
+use mesh_sandbox::{Exit, Outcome};
 
 use super::{before, tool_of};
 use crate::text::{command_line, describe};

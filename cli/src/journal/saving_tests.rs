@@ -3,7 +3,7 @@
 use mesh_events::Event;
 
 use super::*;
-use crate::record::script::{BUILD, LAB, Script, Step, local_call, usage};
+use crate::journal::script::{BUILD, LAB, Script, Step, local_call, usage};
 use crate::text::saving_text;
 
 /// Returns 10 steps of 1 s here, and 20 on a member with as many slots. Each needs `cpu` here.

@@ -45,11 +45,11 @@ impl World {
     }
 
     /// Runs one build that demands `names`, and reports its events to `state`.
-    fn build(&mut self, state: &mut Record, names: &[ThunkName]) {
+    fn build(&mut self, state: &mut Journal, names: &[ThunkName]) {
         self.build_after(state, names, vec![Input::Slots(1)]);
     }
 
-    fn build_after(&mut self, state: &mut Record, names: &[ThunkName], mut inputs: Vec<Input>) {
+    fn build_after(&mut self, state: &mut Journal, names: &[ThunkName], mut inputs: Vec<Input>) {
         let mut force = Force::new(ForcePolicy { keep_going: true, ..ForcePolicy::default() });
         inputs.extend((0..).zip(names).map(|(id, thunk)| {
             let tag = "out".parse().unwrap();
@@ -64,7 +64,7 @@ impl World {
         assert!(force.is_idle());
     }
 
-    fn perform(&mut self, state: &mut Record, effect: Effect) -> Option<Input> {
+    fn perform(&mut self, state: &mut Journal, effect: Effect) -> Option<Input> {
         let now = state.began;
         match effect {
             Effect::QueryMemo(name) => Some(Input::MemoAnswer(name, self.memo.get(&name).cloned())),
@@ -111,12 +111,12 @@ fn echo(label: &str) -> Result<String, FailureClass> {
     Ok(label.to_owned())
 }
 
-fn new() -> Record {
-    Record::new(Instant::now(), BUILD)
+fn new() -> Journal {
+    Journal::new(Instant::now(), BUILD)
 }
 
 /// Returns the summary line without the time.
-fn summary_of(state: &mut Record) -> String {
+fn summary_of(state: &mut Journal) -> String {
     let line =
         state.close(state.began + Duration::from_secs(1), &mut Speeds::default()).to_string();
     line.strip_suffix(", 1.0 s").expect(&line).to_owned()
@@ -298,7 +298,7 @@ fn only_steps_that_were_reused_count_as_known_to_the_mesh() {
     let now = Instant::now();
     let [step, relocated, late] = [1, 2, 3].map(|number| ThunkName::of(&[number]));
     let counts_after = |rest: &[Event]| {
-        let mut state = Record::new(now, BUILD);
+        let mut state = Journal::new(now, BUILD);
         let first = [
             Event::Graph(ThunkEvent::Substituted(step, relocated)),
             Event::Learned(relocated, None),

@@ -1,4 +1,4 @@
-//! The record of a session: a fold over its [events](Event), without clocks or files. All [views](crate::views) derive
+//! The journal of a session: a fold over its [events](Event), without clocks or files. All [views](crate::views) derive
 //! from it.
 //!
 //! ```text
@@ -40,6 +40,7 @@ use self::slots::Occupancy;
 use self::summary::Retry;
 pub(crate) use self::summary::{Summary, Unit};
 use self::thunks::Thunks;
+use crate::text::command_line;
 
 /// Maximum number of reasons for retries that are kept; all retries are counted.
 const RETRIES_KEPT: usize = 20;
@@ -66,11 +67,13 @@ pub(crate) enum Entry {
     Run(Box<Run>),
     ReusedThunk(ThunkName),
     ReusedCommand(Vec<String>),
+    /// A watched call of a build or a test, by its description. The trace leaves these out.
+    ReusedOther(String),
     /// A local call, with its reason.
     Local(Vec<String>, String),
 }
 
-pub(crate) struct Record {
+pub(crate) struct Journal {
     pub(crate) setting: Setting,
     pub(crate) began: Instant,
     /// Time up to which everything is counted.
@@ -87,7 +90,7 @@ pub(crate) struct Record {
     local: BTreeSet<u32>,
 }
 
-impl Record {
+impl Journal {
     pub(crate) fn new(began: Instant, setting: Setting) -> Self {
         Self {
             setting,
@@ -118,6 +121,15 @@ impl Record {
         let runs = self.runs.add(now, event, |name| self.thunks.label(name));
         self.calls.add(event, &runs, &mut self.summary, &mut entries);
         self.count_time(now, event);
+        entries.extend(match event {
+            Event::WatchedCall { argv, reused: Some(_), .. } => {
+                Some(Entry::ReusedOther(command_line(argv.iter())))
+            }
+            Event::TestConcluded(test) if test.cached => {
+                Some(Entry::ReusedOther(test.name.clone()))
+            }
+            _ => None,
+        });
         for run in runs {
             self.count_run(&run);
             entries.push(Entry::Run(Box::new(run)));

@@ -1,28 +1,23 @@
-//! Status of a node, as `mesh status` and `mesh peers` show it.
+//! The description of a node at one moment. `mesh status`, its metrics and its reports to `mesh top` are views of it.
 
+use mesh_protocol::sched::sharing::Rest;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use mesh_protocol::disclosure::Audience;
-use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::reliability::Fault;
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
-use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::roster::Profile;
 use serde::{Deserialize, Serialize};
 
-use super::Peers;
 use crate::leasing;
+use crate::leasing::JobCounts;
 use crate::net::swarm::RevokedBy;
 use crate::node::Node;
 use crate::transfer::Suspicion;
-
-/// Number of slots that a worker is assumed to have if it has not told them. Too many cost a few waiting processes, too few leave it idle.
-const UNKNOWN_WORKER_SLOTS: u32 = 16;
 
 /// Status of a running node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -39,6 +34,8 @@ pub struct NodeStatus {
     pub given: u32,
     /// Reason why the owner's policy allows others none.
     pub held: Option<SharingLimit>,
+    /// Details of that reason.
+    pub rest: Option<Rest>,
     /// Source of the node's revocation, if it was revoked.
     pub revoked: Option<RevokedBy>,
     /// Number of cores busy with own builds.
@@ -53,6 +50,16 @@ pub struct NodeStatus {
     pub leases: u64,
     /// Number of thunks that they want to run.
     pub wanted: u64,
+    /// Number of those that are ready and have no lease.
+    pub waiting: u64,
+    /// Their runs on this machine, and those on others.
+    pub own_runs: [RunCounts; 2],
+    /// Number of the node's claims on requesters, and of the leases that it holds from these.
+    pub claims: (u64, u64),
+    /// Its runs for others.
+    pub served: JobCounts,
+    /// Size of the objects that it has received from and sent to all peers, and of the latter on the wire, in bytes.
+    pub traffic: [u64; 3],
     /// Unfinished work, including commands that are no thunks yet.
     pub backlog: Backlog,
     /// Description that the node advertises.
@@ -67,6 +74,15 @@ pub struct NodeStatus {
     pub records: RecordCounts,
     /// Peers with which the node has exchanged leases or objects.
     pub peers: Vec<PeerStatus>,
+}
+
+/// Counts of the runs of own thunks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct RunCounts {
+    /// Those that have succeeded.
+    pub succeeded: u64,
+    /// Those that have failed because of their machine.
+    pub failed: u64,
 }
 
 /// Counts of the leases that a node granted.
@@ -128,7 +144,7 @@ pub struct PeerStatus {
 
 impl NodeStatus {
     /// Returns the status of a node.
-    pub(super) async fn of(node: &Node, metrics: Option<SocketAddr>) -> Self {
+    pub(crate) async fn of(node: &Node) -> Self {
         let status = node.leasing().status().await;
         let counts = LeaseCounts {
             leased: status.counts.leased,
@@ -143,10 +159,30 @@ impl NodeStatus {
             refused: publication.refused,
             kept: node.cache().provider_records() as u64,
         };
+        let mut own_runs = [RunCounts::default(); 2];
+        for (peer, score) in &status.scores {
+            let runs = &mut own_runs[usize::from(peer.is_some())];
+            (runs.succeeded, runs.failed) =
+                (runs.succeeded + score.succeeded, runs.failed + score.failed);
+        }
+        let mut peers = peers(node, &status);
+        let sum = |of: fn(&PeerStatus) -> u64| peers.iter().map(of).sum();
+        let traffic =
+            [sum(|it| it.received_bytes), sum(|it| it.sent_bytes), sum(|it| it.sent_wire_bytes)];
+        // Ephemeral workers that have gone would fill the list.
+        peers.retain(|it| {
+            it.name.is_some() || it.suspicion.is_some() || it.works.or(it.served).is_some()
+        });
         Self {
+            rest: node.owner().rest(),
+            waiting: status.waiting,
+            own_runs,
+            claims: (status.jobs.1 as u64, status.jobs.0 as u64),
+            served: status.ended,
+            traffic,
             own: node.swarm().own(),
             name: node.swarm().name(),
-            metrics,
+            metrics: None,
             slots: status.slots.0,
             given: status.slots.1,
             held: node.owner().reason(),
@@ -163,7 +199,7 @@ impl NodeStatus {
             recalls_waiting: status.recalls.waiting,
             recalls_dropped: status.recalls.dropped,
             records,
-            peers: peers(node, &status),
+            peers,
         }
     }
 }
@@ -202,8 +238,7 @@ fn peers(node: &Node, status: &leasing::LeasingStatus) -> Vec<PeerStatus> {
         name: node.swarm().name_of(peer),
         ..known
     });
-    // Ephemeral workers would fill the list.
-    named.filter(|it| it.name.is_some() || it.suspicion.is_some()).collect()
+    named.collect()
 }
 
 fn fault_text(Fault { steps, quarantine }: Fault) -> String {
@@ -220,16 +255,5 @@ fn text(suspicion: &Suspicion) -> String {
         Suspicion::Failing(1) => "it failed to send an object".to_owned(),
         Suspicion::Failing(times) => format!("it failed to send objects {times} times in a row"),
         Suspicion::Lied(what) => format!("it lied: {what}"),
-    }
-}
-
-impl Peers {
-    /// Returns the slots of the available workers that a project admits. With each claim, a worker tells its cores.
-    pub(super) fn width(&self, known: &BTreeMap<PeerId, u32>, audience: &Audience) -> u32 {
-        let each = self.members.iter().filter(|it| it.works_for(audience)).map(|it| {
-            let cores = *known.get(&it.peer).unwrap_or(&UNKNOWN_WORKER_SLOTS);
-            if it.roles == Roles::VOLUNTEER { cores.min(limits::VOLUNTEER_CORES) } else { cores }
-        });
-        each.fold(0, u32::saturating_add)
     }
 }

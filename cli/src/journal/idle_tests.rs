@@ -4,9 +4,9 @@ use mesh_events::{Event, LocalCause};
 use mesh_protocol::random::Random;
 
 use super::*;
-use crate::record::Setting;
-use crate::record::saving::Speeds;
-use crate::record::script::{BUILD, LAB, Script, Step, local_call, usage};
+use crate::journal::Setting;
+use crate::journal::saving::Speeds;
+use crate::journal::script::{BUILD, LAB, Script, Step, local_call, usage};
 
 fn hint_if(script: Script, change: impl FnOnce(&mut Circumstances)) -> Option<IdleCause> {
     let mut facts = Circumstances {

@@ -1,4 +1,4 @@
-//! Sessions in virtual time, for the tests of the record and its views.
+//! Sessions in virtual time, for the tests of the journal and its views.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -15,7 +15,7 @@ use mesh_protocol::wire::claim::Timeline;
 use mesh_sandbox::{Exit, Outcome};
 
 use super::saving::Speeds;
-use super::{Entry, Record, Setting, Summary, Unit};
+use super::{Entry, Journal, Setting, Summary, Unit};
 
 pub(crate) const BUILD: Setting = Setting {
     unit: Unit::Thunks,
@@ -61,7 +61,7 @@ pub(crate) fn local_call(word: &str, text: &str, process: Option<u32>) -> Event 
     }
 }
 
-impl Record {
+impl Journal {
     pub(crate) fn plan(&mut self, name: ThunkName, description: &str) {
         self.add(self.began, &Event::Planned(name, description.to_owned()));
     }
@@ -196,18 +196,18 @@ impl Script {
     pub(crate) fn play(mut self, setting: Setting, speeds: &mut Speeds) -> (Summary, Vec<Entry>) {
         self.events.sort_by_key(|(time, _)| *time);
         let mut now = Instant::now();
-        let mut record = Record::new(now, setting);
+        let mut journal = Journal::new(now, setting);
         let mut entries = Vec::new();
         for (time, event) in self.events {
-            now = record.began + Duration::from_millis(time);
-            record.runs.idle = Span::from_ms(time * self.idle_cores);
+            now = journal.began + Duration::from_millis(time);
+            journal.runs.idle = Span::from_ms(time * self.idle_cores);
             entries.extend(
-                record.add(
+                journal.add(
                     now,
                     &serde_json::from_str(&serde_json::to_string(&event).unwrap()).unwrap(),
                 ),
             );
         }
-        (record.close(now, speeds), entries)
+        (journal.close(now, speeds), entries)
     }
 }
