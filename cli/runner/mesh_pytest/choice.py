@@ -6,6 +6,8 @@ from collections.abc import Sequence
 
 import pytest
 
+from .events import valid
+
 
 def function_of(name: str) -> tuple[str, str]:
     """Returns the id of a test without its parameters."""
@@ -18,5 +20,10 @@ def chosen(items: list[pytest.Item], pairs: Sequence[str]) -> list[pytest.Item]:
     files = {file.rpartition("\n")[0] for file, name in zip(pairs[::2], pairs[1::2]) if not name}
     names = set(filter(None, pairs[1::2]))
     # The id of a parameter may depend on the time or on the hash seed. The cases of its function then stand for it.
-    renamed = set(map(function_of, names.difference(it.nodeid for it in items)))
-    return [it for it in items if str(it.path) in files or it.nodeid in names or function_of(it.nodeid) in renamed]
+    ids = [valid(it.nodeid) for it in items]
+    renamed = set(map(function_of, names.difference(ids)))
+    return [
+        item
+        for item, name in zip(items, ids)
+        if valid(str(item.path)) in files or name in names or function_of(name) in renamed
+    ]

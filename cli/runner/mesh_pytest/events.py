@@ -25,14 +25,27 @@ def flush() -> None:
 
 def emit(event: str, value: object = None) -> None:
     flush()
-    EVENTS.write(f"\x1e{dumps({event: value})}\n")
+    EVENTS.write(f"\x1e{dumps({event: with_valid_texts(value)})}\n")
+
+
+def valid(text: str) -> str:
+    """Returns valid Unicode, which alone mesh can read. The name of a file need not be."""
+    return text.encode(errors="backslashreplace").decode()
+
+
+def with_valid_texts(value: object) -> object:
+    if isinstance(value, dict):
+        return {key: with_valid_texts(it) for key, it in value.items()}
+    if isinstance(value, list):
+        return [with_valid_texts(it) for it in value]
+    return valid(value) if isinstance(value, str) else value
 
 
 def shown(text: str) -> str:
-    """Returns a text of bounded length that is valid Unicode."""
+    """Returns a text of bounded length."""
     if len(text) > 2 * SHOWN:
         text = f"{text[:SHOWN]}\nmesh: {len(text) - 2 * SHOWN} characters left out\n{text[-SHOWN:]}"
-    return text.encode(errors="backslashreplace").decode()
+    return text
 
 
 def emit_skip(description: object, origin: str = "") -> None:

@@ -38,7 +38,9 @@ pub(crate) fn check(args: &ConfigCheckArgs) -> Result<(), CliError> {
     if args.json {
         let mut settings = settings(&rows);
         running.into_iter().for_each(|(key, value)| settings[key]["running"] = value);
-        return print_line(json!({ "file": config.path, "settings": settings }));
+        return print_line(
+            json!({ "file": config.path.as_ref().map(|it| it.to_string_lossy()), "settings": settings }),
+        );
     }
     print_line(match &config.path {
         Some(path) => format!("# {}", path.display()),

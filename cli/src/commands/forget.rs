@@ -28,7 +28,7 @@ use crate::{exit, home, stderr};
 pub(crate) fn run(args: &ForgetArgs) -> Result<(), CliError> {
     let (mut contents, mut others) = (BTreeSet::new(), Vec::new());
     for name in &args.names {
-        match name.parse() {
+        match name.to_string_lossy().parse() {
             Ok(ObjectName::Value(value)) => _ = contents.insert(value.digest()),
             _ => others.push(name),
         }
@@ -42,13 +42,14 @@ pub(crate) fn run(args: &ForgetArgs) -> Result<(), CliError> {
     others.into_iter().try_for_each(|name| forget(name))
 }
 
-fn forget(meant: &str) -> Result<(), CliError> {
+fn forget(typed: &Path) -> Result<(), CliError> {
+    let meant = &*typed.to_string_lossy();
     if let Ok(ObjectName::Thunk(thunk, _)) = meant.parse() {
         let made = Made { names: vec![thunk], ..Made::default() };
         return with_store(|store| forget_results(store, made, meant));
     }
-    let Ok(file) = explain::absolute(Path::new(meant)) else { return forget_member(meant) };
-    let has_forgotten = with_store(|store| forget_file(store, &file, meant))?;
+    let Ok(file) = explain::absolute(typed) else { return forget_member(meant) };
+    let has_forgotten = with_store(|store| forget_file(store, &file, typed))?;
     if has_forgotten { Ok(()) } else { forget_member(meant) }
 }
 
@@ -62,7 +63,8 @@ struct Made {
 }
 
 /// Forgets what has made a file, and the tests that have read it. Returns false if there is nothing.
-fn forget_file(store: &Store, file: &Path, meant: &str) -> Result<bool, CliError> {
+fn forget_file(store: &Store, file: &Path, typed: &Path) -> Result<bool, CliError> {
+    let meant = &*typed.to_string_lossy();
     let history = History::of(file)?.unwrap_or_default();
     let step = history.outputs.get(file).map(|origin| origin.thunk);
     let is_of_build =
@@ -100,19 +102,19 @@ fn forget_file(store: &Store, file: &Path, meant: &str) -> Result<bool, CliError
             make_old(file).map_err(CliError::io(file))?;
         }
     }
-    let real = Path::new(meant).canonicalize();
+    let real = typed.canonicalize();
     let (tests, marks) = real.map_or(Ok((0, Vec::new())), |path| test::forget(store, &path))?;
     withdraw(store, &marks)?;
     if tests > 0 {
         let tests = counted(tests, "test");
         stderr::note!("forgot the verdicts of {tests} that read {meant}");
     }
-    Ok(forget_calls(store, meant)? || is_made || tests > 0)
+    Ok(forget_calls(store, typed)? || is_made || tests > 0)
 }
 
 /// Forgets the calls that a Python file has made or defined. Returns false if there are none. `_sources.py` has the format.
-fn forget_calls(store: &Store, meant: &str) -> Result<bool, CliError> {
-    let Ok(source) = Path::new(meant).canonicalize() else { return Ok(false) };
+fn forget_calls(store: &Store, file: &Path) -> Result<bool, CliError> {
+    let Ok(source) = file.canonicalize() else { return Ok(false) };
     let name = Digest::of(source.as_os_str().as_encoded_bytes()).hex();
     let list = home::directory()?.join("python-calls").join(name);
     let Ok(text) = std::fs::read_to_string(&list) else { return Ok(false) };
@@ -120,7 +122,7 @@ fn forget_calls(store: &Store, meant: &str) -> Result<bool, CliError> {
         text.lines().filter_map(|it| Some(it.parse::<ValueName>().ok()?.digest())).collect();
     let names = makers_of(store, &contents)?;
     let made = Made { names, contents, command: None };
-    forget_results(store, made, &format!("the calls of {meant}"))?;
+    forget_results(store, made, &format!("the calls of {}", file.display()))?;
     std::fs::write(&list, format!("#{:?}\n", SystemTime::now())).map_err(CliError::io(&list))?;
     Ok(true)
 }
@@ -158,6 +160,10 @@ fn makers_of_directories(
 /// Withdraws results from all members, and revokes those of this machine that were made from them.
 fn forget_results(store: &Store, made: Made, meant: &str) -> Result<(), CliError> {
     let Made { names, command, contents } = made;
+    let next = match names.iter().any(|it| is_name_of_results(*it)) {
+        true => "Bazel keeps its own copy, and runs the action again after `bazel clean`",
+        false => "the next build or call makes it again",
+    };
     let (mut marks, mut aliases) = (BTreeSet::new(), BTreeSet::new());
     for name in command.iter().flat_map(|it| it.names(store)).chain(names.iter().copied()) {
         if is_name_of_results(name) {
@@ -177,7 +183,7 @@ fn forget_results(store: &Store, made: Made, meant: &str) -> Result<(), CliError
         count += Recorder::new(store.clone(), &home::directory()?).forget(&command)?;
     }
     let count = counted(count, "result");
-    stderr::note!("forgot {meant} ({count}); the next build or call makes it again");
+    stderr::note!("forgot {meant} ({count}); {next}");
     Ok(())
 }
 

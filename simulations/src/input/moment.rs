@@ -63,6 +63,7 @@ fn in_format(text: &str, format: &str) -> Option<f64> {
             ["%z", "%:::z"].iter().find_map(|it| BrokenDownTime::parse(it, zone).ok()?.offset())?
         }
     };
+    (offset.seconds().abs() < 24 * 3600).then_some(())?;
     Some(offset.to_timestamp(date.to_datetime(time)).ok()?.as_duration().as_secs_f64())
 }
 
@@ -93,7 +94,14 @@ mod tests {
             assert_eq!(parse_clear_date(text), Some(1_699_999_980.0), "{text}");
         }
         assert_eq!(parse_date("02/01/1970"), Some([Some(86_400.0), Some(31.0 * 86_400.0)]));
-        for text in ["02/01/1970", "2023-02-30", "2023-11-14 25:00", "2023-11-14 22:13 CET", "12"] {
+        for text in [
+            "02/01/1970",
+            "2023-02-30",
+            "2023-11-14 25:00",
+            "2023-11-14 22:13 CET",
+            "2023-11-14 22:13+25:00",
+            "12",
+        ] {
             assert_eq!(parse_clear_date(text), None, "{text}");
         }
     }

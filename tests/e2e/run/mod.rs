@@ -7,6 +7,7 @@ mod io_uring;
 mod leftovers;
 mod meanwhile;
 mod nondeterminism;
+mod odd_names;
 mod on_demand;
 mod random_commands;
 mod sandboxed;

@@ -66,3 +66,22 @@ fn the_environment_of_the_project_is_found_and_a_missing_pytest_is_explained() {
     let said = test_with(&project, &mesh, "", &[("PATH", &bare)]).0.stderr;
     assert!(said.contains("pip install pytest") && !said.contains("Traceback"));
 }
+
+#[test]
+fn tests_in_files_whose_names_are_not_utf_8_have_their_verdicts() {
+    // The cache of pytest cannot store such names.
+    let files = [
+        ("test_a.py", "def test(): pass\n"),
+        ("pytest.ini", "[pytest]\naddopts = -p no:cacheprovider\n"),
+    ];
+    let (Some(project), mesh) = (pytest_with(&files), MeshHome::new()) else { return };
+    project.edit(r#"b=$(printf '\377'); mkdir d$b; cp test_a.py d$b/test_b.py; echo 'def test(): assert 0' > test_$b.py"#);
+    for (edit, counts, code) in [
+        (":", "3 tests, 2 passed, 1 failed", 1),
+        ("for f in test_?.py; do echo 'def test(): 1' > $f; done", "3 tests, 3 passed", 0),
+    ] {
+        project.edit(&format!("LC_ALL=C; {edit}"));
+        let done = test(&project, &mesh, "").0;
+        assert!(done.stderr.contains(counts) && done.code == Some(code), "{done:#?}");
+    }
+}

@@ -23,6 +23,7 @@ pub struct RecordedCommand {
     /// The program and its arguments.
     pub words: Vec<OsString>,
     /// Its working directory; `.` if that was removed.
+    #[serde(with = "super::path_bytes")]
     pub directory: PathBuf,
     /// Its environment.
     pub environment: BTreeMap<OsString, OsString>,

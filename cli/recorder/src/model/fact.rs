@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::nondeterminism::Code;
+use super::path_bytes;
 use super::text::Text;
 
 /// Property that a member must have in common with the one that ran a command. The order is part of released formats.
@@ -125,17 +126,17 @@ pub(crate) enum Fact {
     /// A host dependency, and the evidence.
     Depends(HostDependency, Text),
     /// A file was executed, or loaded as a library.
-    Loaded(#[serde(with = "bytes_of_path")] PathBuf),
+    Loaded(#[serde(with = "path_bytes")] PathBuf),
     /// A file was opened in another way.
-    Read(#[serde(with = "bytes_of_path")] PathBuf),
+    Read(#[serde(with = "path_bytes")] PathBuf),
     /// A path in the home or in `PATH` was looked up. An observation has only the first step that is missing.
-    Wanted(#[serde(with = "bytes_of_path")] PathBuf),
+    Wanted(#[serde(with = "path_bytes")] PathBuf),
     /// A program has this path of the project in an argument.
-    Word(#[serde(with = "bytes_of_path")] PathBuf),
+    Word(#[serde(with = "path_bytes")] PathBuf),
     /// Python has run.
     Python,
     /// A program or a script was executed, and nobody has watched its use of randomness and time.
-    Ran(#[serde(with = "bytes_of_path")] PathBuf),
+    Ran(#[serde(with = "path_bytes")] PathBuf),
     /// The probe has watched a process of Python to its end, and has seen neither.
     Probed,
     /// Python or a shell has looked for this variable, or with `*`, Python at all variables.
@@ -147,20 +148,20 @@ pub(crate) enum Fact {
     /// Key of the command without its environment, and the stored fingerprints of that environment.
     Environment(Digest, Digest),
     /// A test has created or replaced this file.
-    Wrote(#[serde(with = "bytes_of_path")] PathBuf),
+    Wrote(#[serde(with = "path_bytes")] PathBuf),
     /// The run gave no sign of randomness, of the clock or of the state of the machine. A stored result without this fact
     /// may rest on equal runs, which prove nothing.
     Steady,
     /// The call that made the result had declared it repeatable.
     Declared,
     /// A test has left a file with this content, or has removed it.
-    Left(#[serde(with = "bytes_of_path")] PathBuf, Option<Digest>),
+    Left(#[serde(with = "path_bytes")] PathBuf, Option<Digest>),
     /// A test driver has seen uses of the code with these fingerprints in a source.
-    Code(#[serde(with = "bytes_of_path")] PathBuf, Vec<u64>),
+    Code(#[serde(with = "path_bytes")] PathBuf, Vec<u64>),
     /// It has reported all such uses of its section.
     Followed,
     /// The sources at or below this path were used in other ways too.
-    Inspected(#[serde(with = "bytes_of_path")] PathBuf),
+    Inspected(#[serde(with = "path_bytes")] PathBuf),
     /// The code with this description has asked for the date in a test, or may have done so.
     Date(String),
 }
@@ -181,21 +182,5 @@ impl Fact {
             Self::Date(code) => Self::Date(to(code.as_ref())?.to_string_lossy().into_owned()),
             _ => return None,
         })
-    }
-}
-
-/// Serde refuses a path that is not UTF-8, but not its bytes.
-mod bytes_of_path {
-    use std::ffi::OsString;
-    use std::path::{Path, PathBuf};
-
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    pub(super) fn serialize<S: Serializer>(path: &Path, to: S) -> Result<S::Ok, S::Error> {
-        path.as_os_str().serialize(to)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<PathBuf, D::Error> {
-        OsString::deserialize(from).map(PathBuf::from)
     }
 }

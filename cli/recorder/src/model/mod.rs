@@ -14,6 +14,7 @@ pub(crate) mod nondeterminism;
 pub(crate) mod observation;
 pub(crate) mod observed;
 pub(crate) mod only_here;
+pub(crate) mod path_bytes;
 pub(crate) mod places;
 pub(crate) mod report;
 pub(crate) mod reuse_reason;

@@ -41,6 +41,7 @@ pub struct Maker {
     /// Its program and arguments.
     pub words: Vec<OsString>,
     /// Its working directory.
+    #[serde(with = "crate::model::path_bytes")]
     pub directory: PathBuf,
     /// Origin of its result.
     pub source: Source,

@@ -128,7 +128,7 @@ fn explain_step(
         .and_then(|root| team::compare(store, root, &thunk(store, origin.thunk).ok()?));
     if json {
         return print_line(serde_json::json!({
-            "file": file, "thunk": origin.thunk, "reused": origin.reused,
+            "file": file.to_string_lossy(), "thunk": origin.thunk, "reused": origin.reused,
             "member": colleague.as_ref().map(json_of),
             "previous": nearest.as_ref().map(|nearest| nearest.thunk),
             "path_bound": origin.path_bound, "at_s": origin.at_s,
@@ -366,8 +366,7 @@ fn explain_local(
             it.call.argv.iter().skip(1).map(OsStr::new).eq(maker.words.iter().skip(1))
         });
         if json {
-            let mut all =
-                serde_json::json!({"file": file, "command": watched::json_of(maker, assessment)});
+            let mut all = serde_json::json!({"file": file.to_string_lossy(), "command": watched::json_of(maker, assessment)});
             writer.into_iter().for_each(|it| all["watched"] = serde_json::json!(it));
             return print_line(all);
         }
@@ -375,9 +374,13 @@ fn explain_local(
         return watched::print_reasons(maker, assessment, file);
     }
     match (local, writer.or_else(watched)) {
-        (Some(call), _) if json => print_line(serde_json::json!({"file": file, "local": call})),
+        (Some(call), _) if json => {
+            print_line(serde_json::json!({"file": file.to_string_lossy(), "local": call}))
+        }
         (Some(call), _) => describe(call, "was not cacheable"),
-        (_, Some(it)) if json => print_line(serde_json::json!({"file": file, "watched": it})),
+        (_, Some(it)) if json => {
+            print_line(serde_json::json!({"file": file.to_string_lossy(), "watched": it}))
+        }
         (_, Some(it)) => describe_watched(it),
         (None, None) => {
             let text = format!("no build on this machine has made or compiled {}", file.display());

@@ -77,7 +77,7 @@ pub(super) fn is_in(directory: &Path) -> bool {
         .into_iter()
         .flatten()
         .flatten()
-        .filter_map(|it| it.ok()?.file_name().into_string().ok());
+        .filter_map(|it| Some(it.ok()?.file_name().to_string_lossy().into_owned()));
     ["pyproject.toml", "setup.cfg", "tox.ini"].iter().any(names_it)
         || names.any(|name| {
             matches!(&*name, "pytest.ini" | ".pytest.ini" | "pytest.toml" | "conftest.py")
