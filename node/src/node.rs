@@ -315,6 +315,7 @@ impl Node {
             swarm: handle.clone(),
             transfers: transfers.clone(),
             leasing: leasing.clone(),
+            cache: cache.clone(),
             sharing: owner.clone(),
             isolation: profile.isolation,
             min_isolation: options.min_isolation,

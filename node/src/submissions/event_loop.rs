@@ -4,11 +4,12 @@ use std::ops::ControlFlow;
 
 use mesh_events::Events;
 use mesh_node_net::in_place::in_place;
+use mesh_protocol::disclosure::Readers;
 use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::credit;
-use mesh_protocol::sched::failover::{Effect, Input, Lineup, Replica, Role, Status, Vote};
+use mesh_protocol::sched::failover::{Effect, Group, Input, Lineup, Replica, Role, Status, Vote};
 use mesh_protocol::sched::force::ForcePolicy;
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::admission::Roles;
@@ -95,6 +96,13 @@ async fn recover_variables(
     }
     shown.send_modify(|info| drop(info.problem.take_if(|it| problem.as_ref() == Some(it))));
     found.send_replace(true);
+}
+
+/// Returns the members that may get the results of a job's steps, and pass them on to a later leader. Its owner may have
+/// named private files, so these are not all members.
+fn readers_of(group: &Group) -> Readers {
+    let ids = group.keepers.iter().chain([&group.owner]).map(PeerId::to_string);
+    Readers { allowed: Some(ids.collect()), denied: Vec::new() }
 }
 
 struct JobLoop<'a> {
@@ -236,6 +244,7 @@ impl<'a> JobLoop<'a> {
         for (peer, thunk) in
             self.backlog.split_off(self.backlog.len().saturating_sub(BACKLOG_AT_ONCE))
         {
+            self.submissions.parts.cache.expect(thunk, readers_of(&self.saved.group));
             self.send(peer, KeeperNote::Finished(thunk));
         }
         Ok(())
@@ -418,11 +427,12 @@ impl<'a> JobLoop<'a> {
         tracing::info!(job = %id, term = self.saved.vote.term, "forcing a submitted job");
         let (own, shown) = (self.own, self.shown.subscribe());
         self.tally = Tally::default();
-        let tally = self.tally.clone();
+        let (tally, cache) = (self.tally.clone(), self.submissions.parts.cache.clone());
         let driver = self.start_driver(Events::new(move |event| {
             let Some(thunk) = tally.record(event) else { return };
-            let keepers = shown.borrow().saved.group.keepers.clone();
-            for peer in keepers.iter().filter(|peer| **peer != own) {
+            let group = shown.borrow().saved.group.clone();
+            cache.expect(thunk, readers_of(&group));
+            for peer in group.keepers.iter().filter(|peer| **peer != own) {
                 links.send(*peer, KeeperRequest::Note(id, KeeperNote::Finished(thunk)));
             }
         }));

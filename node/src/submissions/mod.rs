@@ -26,6 +26,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use mesh_node_cache::TeamCache;
 use mesh_node_net::in_place::in_place;
 use mesh_protocol::codec::CodecError;
 use mesh_protocol::limits;
@@ -119,6 +120,7 @@ pub(crate) struct SubmissionsParts {
     pub(crate) swarm: SwarmHandle,
     pub(crate) transfers: Transfers,
     pub(crate) leasing: Leasing,
+    pub(crate) cache: TeamCache,
     pub(crate) sharing: SharingController,
     /// Isolation of this node's own engine.
     pub(crate) isolation: Isolation,
