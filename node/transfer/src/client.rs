@@ -161,6 +161,8 @@ impl TransferClient {
         if let Some(role) = role {
             let ask = Ask { want: want.clone(), role };
             match self.send((peer, Service::Relay), &ask.encode()?, ask.want, time_limit).await {
+                // One side is a volunteer, which has only plain transfers.
+                Err(AskError::Network(NetworkError::Refused(..))) => {}
                 // The peer has closed the stream without an answer.
                 Err(AskError::Broken(error)) if error.kind() != io::ErrorKind::TimedOut => {}
                 asked => return asked,

@@ -357,6 +357,16 @@ fn a_member_serves_a_volunteer_no_other_protocol() {
 }
 
 #[test]
+fn a_volunteer_fetches_and_returns_files_that_no_lease_can_carry() {
+    let members = TestMesh::on_loopback(1);
+    let (volunteer, place) = (Volunteer::join(&members, "v"), Place::new(ONLY_VOLUNTEERS));
+    let files = "mkdir in; for n in $(seq 60); do seq $n 5000 > in/$n; done; echo canary-of-the-input >> in/9";
+    let run = "timeout 80 mesh run --remote-only --repeatable -i in -o out -- cp -r in out";
+    place.shell(&members, &format!("{files}; {run} && diff -r in out")).ok();
+    assert!(volunteer.has_stored("canary-of-the-input"));
+}
+
+#[test]
 fn a_project_allows_and_denies_members() {
     let members = TestMesh::on_loopback(3);
     for (number, settings) in ["allow = [\"n2\"]", "deny = [\"n1\"]"].into_iter().enumerate() {
