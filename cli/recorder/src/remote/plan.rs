@@ -119,9 +119,7 @@ impl RemotePlanner {
             left_behind.foresee(prediction, first.as_deref())?;
         }
         let variables = Variables(sent);
-        let words =
-            Vec::from_iter(command.words.iter().map(|it| it.to_string_lossy().into_owned()));
-        let mut spec = self.spec(&command, options, &words)?;
+        let mut spec = self.spec(&command, options, &command.label())?;
         if let Some(block) = &command.input {
             let content = ValueName(block.put(&self.store).map_err(OnlyHere::of_error)?);
             spec.inputs.insert(parse(BLOCK)?, Input::file(content));

@@ -13,6 +13,7 @@ use mesh_store::{Store, StoreOptions};
 
 use super::layout::Settings;
 use super::view::{Answer, Query, View};
+use crate::formats::objects::{encode_manifest, read_manifest, read_observed};
 use crate::model::change::Change;
 use crate::model::footprint::Use;
 use crate::model::report::Report;
@@ -47,7 +48,36 @@ fn a_remembered_command_is_read() {
     assert_eq!((manifest.stdout, manifest.stderr), (Digest::of(b"hello\n"), Digest::of(b"")));
     assert_eq!(manifest.code, 0);
     assert_eq!(manifest.usage, Usage::default());
+    let rewritten = store.put_bytes(&encode_manifest(&manifest).unwrap()).unwrap();
+    assert_eq!(read_manifest(&store, rewritten).as_ref(), Some(&manifest), "nothing is lost");
     assert!(writes_out(manifest.changes.get(OsStr::new("/mnt/project/out"))), "{manifest:?}");
+}
+
+#[test]
+fn all_stored_observations_and_manifests_are_read() {
+    let place = tempfile::tempdir().unwrap();
+    let archive = format!("{RELEASED}/0.4.0.tar.gz");
+    assert!(
+        Command::new("tar")
+            .args(["-xzf", &archive])
+            .current_dir(&place)
+            .status()
+            .unwrap()
+            .success()
+    );
+    let store = Store::open(StoreOptions::new(place.path().join("home/store"))).unwrap();
+    let directories = fs::read_dir(store.root().join("blobs")).unwrap();
+    let (mut paths, mut manifests) = (0, 0);
+    for file in directories.flat_map(|it| fs::read_dir(it.unwrap().path()).unwrap()) {
+        let bytes = fs::read(file.unwrap().path()).unwrap();
+        if bytes.starts_with(b"\x89MSEEN") {
+            paths += read_observed(&store, Digest::of(&bytes)).unwrap().seen.len();
+        } else if bytes.starts_with(b"\x89MMANIF") {
+            manifests +=
+                usize::from(!read_manifest(&store, Digest::of(&bytes)).unwrap().changes.is_empty());
+        }
+    }
+    assert!(paths > 0 && manifests > 0, "{paths} {manifests}");
 }
 
 #[test]

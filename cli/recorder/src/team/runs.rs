@@ -50,6 +50,18 @@ struct Run<T> {
     outcome: T,
 }
 
+impl<T> Runs<T> {
+    /// Returns true if their member differs in a property from this one, whose identity is found when it is needed.
+    fn differ_in(
+        &self,
+        dependency: HostDependency,
+        own: &OnceCell<Identity>,
+        key: &SharedKey<'_>,
+    ) -> bool {
+        self.identity.differs(own.get_or_init(|| Identity::of(&key.places)), dependency)
+    }
+}
+
 impl<T: Outcome> Runs<T> {
     pub(super) fn new(key: &SharedKey<'_>) -> Self {
         Self::of(Identity::of(&key.places))
@@ -117,9 +129,7 @@ pub(super) struct Match<'a, T> {
 impl<T> Match<'_, T> {
     /// Returns true if its member differs from this one in a property.
     pub(super) fn differs_in(&self, dependency: HostDependency) -> bool {
-        self.runs
-            .identity
-            .differs(self.identity.get_or_init(|| Identity::of(&self.key.places)), dependency)
+        self.runs.differ_in(dependency, self.identity, self.key)
     }
 
     /// Stores each part of its inputs, once for all runs that have it.
@@ -197,10 +207,7 @@ impl<T: Outcome> Candidates<T> {
                 let part =
                     |it: &u32| runs.parts.get(*it as usize).ok_or(Unshareable::InputsCollected);
                 for position in positions {
-                    let differs = |it| {
-                        runs.identity
-                            .differs(identity.get_or_init(|| Identity::of(&key.places)), it)
-                    };
+                    let differs = |it| runs.differ_in(it, identity, key);
                     if let Some((it, evidence)) =
                         part(position)?.dependencies.iter().find(|(it, _)| differs(**it))
                     {
